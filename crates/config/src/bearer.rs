@@ -148,10 +148,10 @@ impl TokenRefresh {
     /// `random` is a random number that determines the jitter.
     pub fn after_ms(&self, lifetime_ms: i64, random: u64) -> i64 {
         let share = self.factor + self.jitter * (random as f64 / u64::MAX as f64);
-        let wanted = (lifetime_ms as f64 * share.clamp(0.0, 1.0)) as i64;
+        let delay_ms = (lifetime_ms as f64 * share.clamp(0.0, 1.0)) as i64;
         let latest = lifetime_ms - self.buffer_ms;
         // As in Kafka, both minimums are ignored if the lifetime is too short to satisfy both.
-        if self.min_period_ms > latest { wanted } else { wanted.clamp(self.min_period_ms, latest) }
+        if self.min_period_ms > latest { delay_ms } else { delay_ms.clamp(self.min_period_ms, latest) }
     }
 
     /// Reads the settings. The defaults are repeated here because the client properties of command line tools
@@ -171,17 +171,22 @@ impl TokenRefresh {
 }
 
 impl TokenValidationConfig {
-    /// Reads the token validation settings of a listener. `place` is the prefix of error messages.
-    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, RuleViolation> {
+    /// Reads the token validation settings of a listener. `error_prefix` is the prefix of error messages.
+    pub(crate) fn read(
+        error_prefix: &str,
+        module: &LoginModule,
+        get: Lookup<'_>,
+    ) -> Result<Self, RuleViolation> {
         let unsigned = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
-        let handler = class(get, SERVER_HANDLER, place, &["OAuthBearerValidatorCallbackHandler", unsigned])?;
+        let handler =
+            class(get, SERVER_HANDLER, error_prefix, &["OAuthBearerValidatorCallbackHandler", unsigned])?;
         if handler.is_none_or(|name| name == unsigned) {
             return Ok(Self::unsigned(module));
         }
-        class(get, VALIDATOR, place, &["DefaultJwtValidator", "BrokerJwtValidator"])?;
+        class(get, VALIDATOR, error_prefix, &["DefaultJwtValidator", "BrokerJwtValidator"])?;
         let missing = |key: &'static str, purpose: &str| {
             let problem = format!(
-                "{place}: The OAuth validator for the broker requires \"{key}\" to be configured so that {purpose}, but \
+                "{error_prefix}: The OAuth validator for the broker requires \"{key}\" to be configured so that {purpose}, but \
                  it was not set"
             );
             RuleViolation::new(key, problem, format!("set {key}"))
@@ -200,7 +205,7 @@ impl TokenValidationConfig {
         }
         let number = |key: &str| get(key).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
         let source = JwksSource {
-            location: locate(KEYS_URL, place, &url)?,
+            location: locate(KEYS_URL, error_prefix, &url)?,
             url,
             tls: provider_tls(module),
             refresh_ms: number("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
@@ -238,33 +243,38 @@ impl TokenValidationConfig {
 
 impl BearerCredentials {
     /// Reads the settings with which this node or a command line tool obtains its token.
-    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, RuleViolation> {
+    pub(crate) fn read(
+        error_prefix: &str,
+        module: &LoginModule,
+        get: Lookup<'_>,
+    ) -> Result<Self, RuleViolation> {
         let extensions = |prefix: &str| {
             let extension = |(name, value): (&String, &Secret)| {
                 Some((name.strip_prefix(prefix)?.into(), value.0.clone()))
             };
             module.options.iter().filter_map(extension).collect()
         };
-        if class(get, LOGIN_HANDLER, place, &["OAuthBearerLoginCallbackHandler"])?.is_none() {
+        if class(get, LOGIN_HANDLER, error_prefix, &["OAuthBearerLoginCallbackHandler"])?.is_none() {
             return Ok(Self {
-                source: TokenSource::unsigned(place, module)?,
+                source: TokenSource::unsigned(error_prefix, module)?,
                 extensions: extensions("unsecuredLoginExtension_"),
             });
         }
         let retrievers = ["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"];
-        class(get, RETRIEVER, place, &retrievers)?;
+        class(get, RETRIEVER, error_prefix, &retrievers)?;
         let url = get(TOKEN_URL).ok_or_else(|| {
-            let problem = format!("{place}: The OAuth configuration option {TOKEN_URL} value is required");
+            let problem =
+                format!("{error_prefix}: The OAuth configuration option {TOKEN_URL} value is required");
             RuleViolation::new(
                 TOKEN_URL,
                 problem,
                 "set the URL of the provider's token endpoint, or of a file with a token",
             )
         })?;
-        let source = match locate(TOKEN_URL, place, &url)? {
+        let source = match locate(TOKEN_URL, error_prefix, &url)? {
             Location::File(path) => TokenSource::File(path),
             Location::Web(address) => {
-                TokenSource::Provider(Box::new(TokenProvider::read(place, module, get, address)?))
+                TokenSource::Provider(Box::new(TokenProvider::read(error_prefix, module, get, address)?))
             }
         };
         Ok(Self { source, extensions: extensions("extension_") })
@@ -273,7 +283,7 @@ impl BearerCredentials {
 
 impl TokenSource {
     /// Reads the claims of an unsigned token, such as `unsecuredLoginStringClaim_sub="admin"`.
-    fn unsigned(place: &str, module: &LoginModule) -> Result<Self, RuleViolation> {
+    fn unsigned(error_prefix: &str, module: &LoginModule) -> Result<Self, RuleViolation> {
         let claim = |(name, value): (&String, &Secret)| {
             let (kind, name) = name.strip_prefix("unsecuredLogin")?.split_once("Claim_")?;
             let value = &value.0;
@@ -292,7 +302,7 @@ impl TokenSource {
         let claims: BTreeMap<String, Claim> = module.options.iter().filter_map(claim).collect();
         let user = module.option("unsecuredLoginPrincipalClaimName").unwrap_or("sub");
         if !claims.contains_key(user) {
-            let problem = format!("{place}: the login module for OAUTHBEARER names no user");
+            let problem = format!("{error_prefix}: the login module for OAUTHBEARER names no user");
             let remedy = format!(
                 "add unsecuredLoginStringClaim_{user}=\"...\" for an unsigned token, or set {LOGIN_HANDLER} to \
                  {PACKAGE}OAuthBearerLoginCallbackHandler"
@@ -306,14 +316,14 @@ impl TokenSource {
 
 impl TokenProvider {
     fn read(
-        place: &str,
+        error_prefix: &str,
         module: &LoginModule,
         get: Lookup<'_>,
         address: HttpUrl,
     ) -> Result<Self, RuleViolation> {
         for key in ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.private.key.file"] {
             if get(key).is_some() {
-                let problem = format!("{place}: client assertions are not supported yet");
+                let problem = format!("{error_prefix}: client assertions are not supported yet");
                 return Err(RuleViolation::new(
                     TOKEN_URL,
                     problem,
@@ -325,7 +335,7 @@ impl TokenProvider {
             let text = get(key).or_else(|| module.option(option).map(str::to_owned));
             text.ok_or_else(|| {
                 let problem = format!(
-                    "{place}: Could not find OAuth configuration for {key} or OAuth JAAS configuration for {option}"
+                    "{error_prefix}: Could not find OAuth configuration for {key} or OAuth JAAS configuration for {option}"
                 );
                 RuleViolation::new(key, problem, format!("set {key}"))
             })
@@ -334,8 +344,8 @@ impl TokenProvider {
             |name: &str| get(&format!("sasl.login.{name}.ms"))?.parse().ok().map(Duration::from_millis);
         // In Kafka, 0 means no timeout. Ottla uses the default instead, because a provider that hangs would
         // otherwise block all authentication.
-        let timeout = |name: &str, usual| time(name).filter(|limit| !limit.is_zero()).unwrap_or(usual);
-        let usual = HttpTimeouts::default();
+        let timeout = |name: &str, default| time(name).filter(|limit| !limit.is_zero()).unwrap_or(default);
+        let default = HttpTimeouts::default();
         Ok(Self {
             address,
             tls: provider_tls(module),
@@ -348,8 +358,8 @@ impl TokenProvider {
             encodes_client: get("sasl.oauthbearer.header.urlencode").is_some_and(|flag| flag == "true"),
             refresh: TokenRefresh::read(get),
             timeouts: HttpTimeouts {
-                connect: timeout("connect.timeout", usual.connect),
-                read: timeout("read.timeout", usual.read),
+                connect: timeout("connect.timeout", default.connect),
+                read: timeout("read.timeout", default.read),
             },
             // The defaults are repeated here for command line tools, whose client properties have none.
             backoff: Backoff::from_millis(
@@ -366,25 +376,26 @@ impl TokenProvider {
 fn class<'a>(
     get: Lookup<'_>,
     key: &'static str,
-    place: &str,
+    error_prefix: &str,
     supported: &[&'a str],
 ) -> Result<Option<&'a str>, RuleViolation> {
     let Some(name) = get(key) else { return Ok(None) };
     match supported.iter().find(|known| name.strip_prefix(PACKAGE) == Some(known)) {
         Some(known) => Ok(Some(known)),
         None => {
-            let problem = format!("{place}: the class {name} is not supported");
+            let problem = format!("{error_prefix}: the class {name} is not supported");
             Err(RuleViolation::new(key, problem, format!("set {key} to {PACKAGE}{}", supported[0])))
         }
     }
 }
 
 /// Parses `url`, the value of the setting `key`. The error hides any password in the URL.
-fn locate(key: &'static str, place: &str, url: &str) -> Result<Location, RuleViolation> {
+fn locate(key: &'static str, error_prefix: &str, url: &str) -> Result<Location, RuleViolation> {
     Location::parse(url).map_err(|mistake| {
         let url = Location::without_password(url);
-        let problem =
-            format!("{place}: The OAuth configuration option {key} contains a URL ({url}) that {mistake}");
+        let problem = format!(
+            "{error_prefix}: The OAuth configuration option {key} contains a URL ({url}) that {mistake}"
+        );
         RuleViolation::new(key, problem, "write it as https://login.example.com/keys")
     })
 }
@@ -397,12 +408,12 @@ fn list(text: String) -> Vec<String> {
 /// module.
 fn provider_tls(module: &LoginModule) -> TlsConfig {
     let text = |key: &str| module.option(key).filter(|text| !text.is_empty()).map(str::to_owned);
-    let whole = |key: &str| module.option(key).map(str::to_owned);
+    let raw_text = |key: &str| module.option(key).map(str::to_owned);
     TlsConfig {
-        key_store: KeyStoreConfig::of_keys(whole),
+        key_store: KeyStoreConfig::of_keys(raw_text),
         key: text("ssl.keystore.key"),
         key_password: text("ssl.key.password"),
-        trust_store: KeyStoreConfig::of_trust(whole),
+        trust_store: KeyStoreConfig::of_trust(raw_text),
         protocols: vec!["TLSv1.2".into(), "TLSv1.3".into()],
         checks_host_names: module.option("ssl.endpoint.identification.algorithm") != Some(""),
         ..TlsConfig::default()

@@ -381,7 +381,7 @@ impl BrokerConfig {
         let mut from = ConfigReader { layers: &layers, violations: Vec::new() };
         let mut next = Self::read(&mut from);
         consistency::check(&next, &layers, &mut from.violations);
-        let breaks = |of: fn(&str) -> bool| from.violations.iter().any(|rule| of(rule.key));
+        let breaks = |of: fn(&str) -> bool| from.violations.iter().any(|violation| of(violation.key));
         let listeners = breaks(|key| key.contains("listener"));
         if listeners {
             next.listeners = self.listeners.clone();

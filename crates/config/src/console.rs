@@ -16,13 +16,13 @@ fields! {
         host_names: Vec<String> = "ottla.console.host.names";
         has_tls: bool = "ottla.console.ssl.enable";
         /// `ottla.console.authentication.listener`.
-        login_listener: Option<String> = {
+        authentication_listener: Option<String> = {
             from.layers.text("ottla.console.authentication.listener").filter(|name| !name.is_empty())
         };
         /// `ottla.console.path.prefix`: empty, or a path without a trailing slash.
         path_prefix: String = { path_prefix(from) };
         /// `ottla.console.schema.registry.*`. `None` if the console uses this node's registry, or none.
-        external_registry: Option<ExternalRegistry> = { outside_registry(from) };
+        external_registry: Option<ExternalRegistry> = { external_registry(from) };
     }
 }
 
@@ -32,7 +32,7 @@ pub struct ExternalRegistry {
     /// The base URL. Its path has no query and no trailing slash.
     pub address: HttpUrl,
     /// The credentials, as `user:password`.
-    pub login: Option<Secret>,
+    pub credentials: Option<Secret>,
     /// The settings for `https`.
     pub tls: TlsConfig,
 }
@@ -69,14 +69,14 @@ fn path_prefix(from: &mut ConfigReader<'_>) -> String {
 }
 
 /// Reads `ottla.console.schema.registry.*`. Returns `None` if the URL is not set, or is invalid.
-fn outside_registry(from: &mut ConfigReader<'_>) -> Option<ExternalRegistry> {
+fn external_registry(from: &mut ConfigReader<'_>) -> Option<ExternalRegistry> {
     const URL: &str = "ottla.console.schema.registry.url";
     const USER_INFO: &str = "ottla.console.schema.registry.user.info";
     let text = |key| from.layers.static_config.text(key).filter(|text| !text.is_empty()).map(str::to_owned);
     let url = text(URL)?;
-    let login = text(USER_INFO).map(Secret);
+    let credentials = text(USER_INFO).map(Secret);
     let location = text("ottla.console.schema.registry.ca.location");
-    if login.as_ref().is_some_and(|login| !login.0.contains(':')) {
+    if credentials.as_ref().is_some_and(|credentials| !credentials.0.contains(':')) {
         from.violations.push(RuleViolation::new(
             USER_INFO,
             "the value has no colon",
@@ -104,5 +104,5 @@ fn outside_registry(from: &mut ConfigReader<'_>) -> Option<ExternalRegistry> {
         checks_host_names: true,
         ..TlsConfig::default()
     };
-    Some(ExternalRegistry { address, login, tls })
+    Some(ExternalRegistry { address, credentials, tls })
 }

@@ -75,37 +75,37 @@ impl SaslCredentials {
         if !SaslMechanism::ALL.iter().any(fits) {
             return Err(format!("the login module {} is not supported. {remedy}", module.class));
         }
-        Self::read(mechanism, "sasl.mechanism", &module, get).map_err(|rule| {
-            let (first, rest) = rule.remedy.split_at(1);
-            format!("{}. {}{rest}", rule.problem, first.to_uppercase())
+        Self::read(mechanism, "sasl.mechanism", &module, get).map_err(|violation| {
+            let (first, rest) = violation.remedy.split_at(1);
+            format!("{}. {}{rest}", violation.problem, first.to_uppercase())
         })
     }
 
-    /// Reads the credentials for a mechanism. `place` is the prefix of error messages.
+    /// Reads the credentials for a mechanism. `error_prefix` is the prefix of error messages.
     pub(crate) fn read(
         mechanism: SaslMechanism,
-        place: &str,
+        error_prefix: &str,
         module: &LoginModule,
         get: Lookup<'_>,
     ) -> Result<Self, RuleViolation> {
         Ok(match mechanism {
-            SaslMechanism::OauthBearer => Self::Bearer(BearerCredentials::read(place, module, get)?),
-            SaslMechanism::Gssapi => Self::Kerberos(KerberosLogin::read(place, module, get)?),
-            _ => Self::Password(password_credentials(mechanism, place, module)?),
+            SaslMechanism::OauthBearer => Self::Bearer(BearerCredentials::read(error_prefix, module, get)?),
+            SaslMechanism::Gssapi => Self::Kerberos(KerberosLogin::read(error_prefix, module, get)?),
+            _ => Self::Password(password_credentials(mechanism, error_prefix, module)?),
         })
     }
 }
 
 fn password_credentials(
     mechanism: SaslMechanism,
-    place: &str,
+    error_prefix: &str,
     module: &LoginModule,
 ) -> Result<PasswordCredentials, RuleViolation> {
     let (Some(username), Some(password)) = (module.option("username"), module.option("password")) else {
         let name = mechanism.name();
         return Err(RuleViolation::new(
             JAAS,
-            format!("{place}: the login module for {name} has no username and password"),
+            format!("{error_prefix}: the login module for {name} has no username and password"),
             "add username=\"...\" password=\"...\", with which this process authenticates to other nodes",
         ));
     };

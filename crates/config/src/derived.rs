@@ -14,16 +14,16 @@ use crate::{
 
 impl Layers {
     /// Combines the layers, leaving out the dynamic configs that brokers ignore.
-    pub fn new(fixed: Arc<Settings>, cluster: Overrides, broker: Overrides) -> Self {
-        let mut layers = Self::merge(fixed, cluster, broker);
+    pub fn new(static_config: Arc<Settings>, cluster: Overrides, broker: Overrides) -> Self {
+        let mut layers = Self::merge(static_config, cluster, broker);
         layers.derived = MemoryBudget::read(&layers).derived_values(&layers);
         layers
     }
 
     /// Returns layers without dynamic configs. If a remote storage URL is set, tiered storage is enabled by
     /// default.
-    pub fn static_only(mut fixed: Settings) -> Self {
-        remote::enable_if_url_is_set(&mut fixed);
-        Self::new(Arc::new(fixed), Overrides::new(), Overrides::new())
+    pub fn static_only(mut static_config: Settings) -> Self {
+        remote::enable_if_url_is_set(&mut static_config);
+        Self::new(Arc::new(static_config), Overrides::new(), Overrides::new())
     }
 }

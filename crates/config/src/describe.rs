@@ -66,7 +66,7 @@ pub struct ConfigEntry {
 
 /// Describes a topic. Entries are ordered by name. CreateTopics responses have the same entries (KIP-525).
 pub fn describe_topic(overrides: &Overrides, layers: &Layers) -> Vec<ConfigEntry> {
-    shown(Scope::Topic, overrides)
+    visible_keys(Scope::Topic, overrides)
         .map(|key| {
             let own = own_value(key, overrides, ConfigSource::DynamicTopic);
             let broker = synonyms::of_topic_key(key.name);
@@ -78,7 +78,7 @@ pub fn describe_topic(overrides: &Overrides, layers: &Layers) -> Vec<ConfigEntry
 
 /// Describes a group. Entries are ordered by name.
 pub fn describe_group(overrides: &Overrides, layers: &Layers) -> Vec<ConfigEntry> {
-    shown(Scope::Group, overrides)
+    visible_keys(Scope::Group, overrides)
         .map(|key| {
             let own = own_value(key, overrides, ConfigSource::Group);
             let broker = broker_key_of_group(key.name);
@@ -102,7 +102,7 @@ pub fn describe_group(overrides: &Overrides, layers: &Layers) -> Vec<ConfigEntry
 
 /// Describes a client metrics subscription. Entries are ordered by name.
 pub fn describe_client_metrics(overrides: &Overrides) -> Vec<ConfigEntry> {
-    shown(Scope::ClientMetrics, overrides)
+    visible_keys(Scope::ClientMetrics, overrides)
         .map(|key| {
             let own = own_value(key, overrides, ConfigSource::ClientMetrics);
             let set = overrides.get(key.name).and_then(|text| Value::parse(key, text).ok());
@@ -134,7 +134,7 @@ pub fn describe_broker_default(layers: &Layers) -> Vec<ConfigEntry> {
 }
 
 /// Returns the keys that a response lists. An internal key is only listed if it is set.
-fn shown<'a>(scope: Scope, overrides: &'a Overrides) -> impl Iterator<Item = &'static Key> + 'a {
+fn visible_keys<'a>(scope: Scope, overrides: &'a Overrides) -> impl Iterator<Item = &'static Key> + 'a {
     table::of(scope).filter(|key| !key.internal || overrides.contains_key(key.name))
 }
 
@@ -206,9 +206,9 @@ const DYNAMIC_ONLY: [&str; 3] = [
 /// the key itself are left out, so the list is empty if the key has no value.
 fn broker_synonyms(name: &str, layers: &Layers) -> Vec<ConfigSynonym> {
     let names = synonyms::of_broker_key(name);
-    let mut found: Vec<ConfigSynonym> = Vec::new();
+    let mut entries: Vec<ConfigSynonym> = Vec::new();
     let mut layer = |source, text: &dyn Fn(&str) -> Option<String>| {
-        found.extend(names.iter().filter_map(|name| {
+        entries.extend(names.iter().filter_map(|name| {
             Some(ConfigSynonym { name: (*name).to_owned(), value: Some(text(name)?), source })
         }));
     };
@@ -221,10 +221,10 @@ fn broker_synonyms(name: &str, layers: &Layers) -> Vec<ConfigSynonym> {
         _ => None,
     });
     let sensitive = table::find_broker(name).unwrap_or(&table::UNKNOWN).kind.is_sensitive();
-    let first = found.iter().position(|synonym| synonym.name == name).unwrap_or(found.len());
-    found.drain(..first);
+    let first = entries.iter().position(|synonym| synonym.name == name).unwrap_or(entries.len());
+    entries.drain(..first);
     if sensitive {
-        found.iter_mut().for_each(|synonym| synonym.value = None);
+        entries.iter_mut().for_each(|synonym| synonym.value = None);
     }
-    found
+    entries
 }

@@ -33,7 +33,7 @@ const CFG: &str = "KAFKA_CFG_";
 pub fn key_of(variable: &str) -> Option<String> {
     let of_listener = variable.contains("_LISTENER_NAME_") || variable.ends_with("_CLIENT_AUTH");
     let of_service = !of_listener && KUBERNETES_SERVICE_MARKERS.iter().any(|part| variable.contains(part));
-    if of_service || NOT_KEYS.contains(&variable) || bitnami::reads(variable) {
+    if of_service || NOT_KEYS.contains(&variable) || bitnami::is_bitnami_variable(variable) {
         return None;
     }
     if let Some((_, key)) = RENAMED.iter().find(|(name, _)| *name == variable) {
@@ -91,7 +91,7 @@ pub(crate) fn refusals(settings: &Settings) -> Vec<ConfigError> {
             return None;
         }
         let meant = meant_key(settings, key);
-        if !is_guarded(key) && !meant.as_deref().is_some_and(is_guarded) {
+        if !is_sensitive(key) && !meant.as_deref().is_some_and(is_sensitive) {
             return None;
         }
         let remedy = match meant {
@@ -105,7 +105,7 @@ pub(crate) fn refusals(settings: &Settings) -> Vec<ConfigError> {
 }
 
 /// True if the key contains one of the [`SENSITIVE_WORDS`].
-fn is_guarded(key: &str) -> bool {
+fn is_sensitive(key: &str) -> bool {
     let key = format!(".{key}.");
     SENSITIVE_WORDS.iter().any(|word| key.contains(&format!(".{word}.")))
 }

@@ -43,9 +43,9 @@ fields! {
         /// `group.consumer.assignors`, each by its name: `uniform` or `range`.
         assignors: Vec<&'static str> = { assignors(from.layers, CONSUMER_ASSIGNORS) };
         /// True if `group.consumer.migration.policy` lets a classic group become a consumer group.
-        allows_upgrade: bool = { migrates(from.layers, "upgrade") };
+        allows_upgrade: bool = { allows_migration(from.layers, "upgrade") };
         /// True if `group.consumer.migration.policy` lets a consumer group become a classic group.
-        allows_downgrade: bool = { migrates(from.layers, "downgrade") };
+        allows_downgrade: bool = { allows_migration(from.layers, "downgrade") };
         regex_refresh_interval_ms: i64 = "group.consumer.regex.refresh.interval.ms";
     }
 }
@@ -178,7 +178,7 @@ pub(crate) fn serves(layers: &Layers, protocol: &str) -> bool {
     layers.list(PROTOCOLS).iter().any(|served| served == protocol)
 }
 
-fn migrates(layers: &Layers, direction: &str) -> bool {
+fn allows_migration(layers: &Layers, direction: &str) -> bool {
     let policy = layers.text("group.consumer.migration.policy").unwrap_or_default();
     policy.eq_ignore_ascii_case(direction) || policy.eq_ignore_ascii_case("bidirectional")
 }

@@ -84,19 +84,20 @@ pub fn of(config: &BrokerConfig) -> Values {
 
 fn accepts_unsigned_tokens(config: &BrokerConfig, listener: &str) -> bool {
     let mechanisms = config.sasl.listeners.get(listener).into_iter().flat_map(|one| &one.mechanisms);
-    mechanisms.filter_map(|rules| rules.bearer.as_ref()).any(|bearer| bearer.keys.is_none())
+    mechanisms.filter_map(|mechanism| mechanism.bearer.as_ref()).any(|bearer| bearer.keys.is_none())
 }
 
 /// Returns one sentence for each way in which the `new` guards are weaker than those of the `lost` cluster.
 pub fn weakened(lost: &Values, new: &Values) -> Vec<String> {
-    let mut found = weaker_authorizer(lost, new);
+    let mut weaknesses = weaker_authorizer(lost, new);
     for (key, _) in new.iter().filter(|(_, value)| *value == "false") {
         let Some((guard, listener)) = key.split_once(':') else { continue };
         // A listener with a new name could be the replacement of any old listener, so it must have every
         // guard that one of them had.
         let any_had = || lost.iter().any(|(key, value)| key.starts_with(guard) && value == "true");
         if lost.get(key).map_or_else(any_had, |value| value == "true") {
-            found.push(format!("listener {listener} does not require {guard}, but the lost cluster did"));
+            weaknesses
+                .push(format!("listener {listener} does not require {guard}, but the lost cluster did"));
         }
     }
     let opens_console = matches!(
@@ -107,28 +108,28 @@ pub fn weakened(lost: &Values, new: &Values) -> Vec<String> {
     let forgotten =
         MUST_STAY_SET.iter().copied().filter(|key| lost.contains_key(*key) && !new.contains_key(*key));
     let keys = forgotten.chain(opens_console.then_some(CONSOLE)).chain(allows_deletions.then_some(DELETIONS));
-    found.extend(keys.map(|key| format!("the lost cluster had {key}={}", text(lost, key))));
-    found
+    weaknesses.extend(keys.map(|key| format!("the lost cluster had {key}={}", text(lost, key))));
+    weaknesses
 }
 
 /// Like [`weakened`], for the authorizer's settings. They only matter if the lost cluster enforced ACLs.
 fn weaker_authorizer(lost: &Values, new: &Values) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut weaknesses = Vec::new();
     if text(lost, AUTHORIZER) != "true" {
-        return found;
+        return weaknesses;
     }
     if text(new, AUTHORIZER) != "true" {
-        found.push(format!("{AUTHORIZER} is not set, but the lost cluster enforced ACLs"));
+        weaknesses.push(format!("{AUTHORIZER} is not set, but the lost cluster enforced ACLs"));
     }
     if text(lost, WITHOUT_ACLS) != "true" && text(new, WITHOUT_ACLS) == "true" {
-        found.push(format!("the lost cluster had {WITHOUT_ACLS}=false"));
+        weaknesses.push(format!("the lost cluster had {WITHOUT_ACLS}=false"));
     }
     for user in text(new, SUPER_USERS).split_terminator(';') {
         if !text(lost, SUPER_USERS).split(';').any(|known| known == user) {
-            found.push(format!("{user} was not among the lost cluster's {SUPER_USERS}"));
+            weaknesses.push(format!("{user} was not among the lost cluster's {SUPER_USERS}"));
         }
     }
-    found
+    weaknesses
 }
 
 fn text<'a>(guards: &'a Values, key: &str) -> &'a str {

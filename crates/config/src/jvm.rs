@@ -124,18 +124,23 @@ impl JvmProperties {
 
     /// Applies the properties to TLS settings: the default trust store, and revocation checking.
     pub fn apply(&self, tls: TlsConfig) -> TlsConfig {
-        let javas = if tls.trust_store.is_set() { None } else { self.trust_store.clone() };
-        let trust_store = javas.unwrap_or(tls.trust_store);
+        let jvm_store = if tls.trust_store.is_set() { None } else { self.trust_store.clone() };
+        let trust_store = jvm_store.unwrap_or(tls.trust_store);
         TlsConfig { trust_store, demands_revocation_lists: self.checks_revocation, ..tls }
     }
 
     /// Refuses the URL of an identity provider if it is missing from the list of allowed URLs, or if Java
-    /// would check the provider's certificate for revocation, which Ottla cannot do. `place` is the prefix of
-    /// the error message.
-    pub(crate) fn check_url(&self, place: &str, key: &'static str, url: &str) -> Result<(), RuleViolation> {
+    /// would check the provider's certificate for revocation, which Ottla cannot do. `error_prefix` is the
+    /// prefix of the error message.
+    pub(crate) fn check_url(
+        &self,
+        error_prefix: &str,
+        key: &'static str,
+        url: &str,
+    ) -> Result<(), RuleViolation> {
         if self.checks_revocation && url.to_lowercase().starts_with("https:") {
             let problem =
-                format!("{place}: Ottla does not support -D{CHECK_REVOCATION} for identity providers");
+                format!("{error_prefix}: Ottla does not support -D{CHECK_REVOCATION} for identity providers");
             return Err(RuleViolation::new(
                 key,
                 problem,
@@ -146,7 +151,8 @@ impl JvmProperties {
         if self.allowed_urls.as_ref().is_none_or(is_listed) {
             return Ok(());
         }
-        let problem = format!("{place}: the system property {ALLOWED_URLS} does not allow the URL in {key}");
+        let problem =
+            format!("{error_prefix}: the system property {ALLOWED_URLS} does not allow the URL in {key}");
         Err(RuleViolation::new(key, problem, "add the URL to that property, or correct the setting"))
     }
 
@@ -189,19 +195,20 @@ pub(crate) fn property<'a>(environment: &'a [(String, String)], name: &str) -> O
 /// may be passwords.
 pub(crate) fn refusals(environment: &[(String, String)]) -> Vec<ConfigError> {
     let refusal = |(variable, option): (&str, &str)| {
-        let (shown, problem, remedy) = match OPTION_FILES.iter().find(|begin| option.starts_with(**begin)) {
-            Some(begin) => (
-                format!("{begin}FILE"),
-                "Ottla does not read files with Java options, which may restrict clients",
-                "write the options into the variable",
-            ),
-            None => {
-                let (name, _) = split(option)?;
-                let problem = "Ottla cannot honor this Java property, and ignoring it may be unsafe";
-                (format!("-D{name}"), problem, remedy(name, property(environment, name)?)?)
-            }
-        };
-        let place = format!("environment variable {variable}: {shown}");
+        let (option_name, problem, remedy) =
+            match OPTION_FILES.iter().find(|begin| option.starts_with(**begin)) {
+                Some(begin) => (
+                    format!("{begin}FILE"),
+                    "Ottla does not read files with Java options, which may restrict clients",
+                    "write the options into the variable",
+                ),
+                None => {
+                    let (name, _) = split(option)?;
+                    let problem = "Ottla cannot honor this Java property, and ignoring it may be unsafe";
+                    (format!("-D{name}"), problem, remedy(name, property(environment, name)?)?)
+                }
+            };
+        let place = format!("environment variable {variable}: {option_name}");
         Some(ConfigError::Rule { place, problem: problem.into(), remedy: remedy.into() })
     };
     options(environment).filter_map(refusal).collect()

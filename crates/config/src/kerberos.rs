@@ -53,22 +53,26 @@ impl KerberosServerConfig {
 }
 
 impl KerberosLogin {
-    /// Reads the Kerberos credentials of this node or of a command line tool. `place` is the prefix of error
-    /// messages.
-    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, RuleViolation> {
+    /// Reads the Kerberos credentials of this node or of a command line tool. `error_prefix` is the prefix of
+    /// error messages.
+    pub(crate) fn read(
+        error_prefix: &str,
+        module: &LoginModule,
+        get: Lookup<'_>,
+    ) -> Result<Self, RuleViolation> {
         let key = get(SERVICE);
         let option = module.option("serviceName").map(str::to_owned);
         if let (Some(key), Some(option)) = (&key, &option)
             && key != option
         {
             let problem = format!(
-                "{place}: Conflicting serviceName values found in JAAS and Kafka configs value in JAAS file {option}, \
+                "{error_prefix}: Conflicting serviceName values found in JAAS and Kafka configs value in JAAS file {option}, \
                  value in Kafka config {key}"
             );
             return Err(RuleViolation::new(SERVICE, problem, "remove one of them"));
         }
         let service = key.or(option).ok_or_else(|| {
-            let problem = format!("{place}: No serviceName defined in either JAAS or Kafka config");
+            let problem = format!("{error_prefix}: No serviceName defined in either JAAS or Kafka config");
             RuleViolation::new(SERVICE, problem, format!("set {SERVICE}=kafka"))
         })?;
         Ok(Self { identity: KerberosIdentity::read(module), service })

@@ -136,7 +136,7 @@ pub struct Listeners {
 impl Listeners {
     /// Returns the security protocol of a listener.
     pub fn protocol(&self, name: &str) -> Option<SecurityProtocol> {
-        self.protocols.iter().find(|(known, _)| known == name).map(|(_, protocol)| *protocol)
+        self.protocols.iter().find(|(existing, _)| existing == name).map(|(_, protocol)| *protocol)
     }
 
     /// Returns the listeners that are meant for clients. The inter-broker and controller listeners may be
@@ -150,14 +150,14 @@ impl Listeners {
     /// Keeps the current address of each listener that is already `open`.
     pub(crate) fn keep_addresses(&mut self, open: &Self) {
         for listener in &mut self.listeners {
-            let mut known = open.listeners.iter().map(|known| &known.endpoint);
-            if let Some(known) = known.find(|known| known.name == listener.endpoint.name) {
-                listener.endpoint = known.clone();
+            let mut existing = open.listeners.iter().map(|existing| &existing.endpoint);
+            if let Some(existing) = existing.find(|existing| existing.name == listener.endpoint.name) {
+                listener.endpoint = existing.clone();
             }
         }
         for endpoint in &mut self.advertised {
-            if let Some(known) = open.advertised.iter().find(|known| known.name == endpoint.name) {
-                *endpoint = known.clone();
+            if let Some(existing) = open.advertised.iter().find(|existing| existing.name == endpoint.name) {
+                *endpoint = existing.clone();
             }
         }
     }
@@ -167,18 +167,19 @@ impl Listeners {
     pub(crate) fn read(from: &mut ConfigReader<'_>) -> Self {
         let is_broker = from.has_role("broker");
         let layers = from.layers;
-        let rules = &mut from.violations;
+        let violations = &mut from.violations;
         let controllers = names(&layers.list("controller.listener.names"));
-        let endpoints = read_endpoints(layers, "listeners", rules);
-        let protocols = read_protocols(layers, &controllers, &endpoints, rules);
-        let protocol =
-            |name: &str| protocols.iter().find(|(known, _)| known == name).map(|(_, protocol)| *protocol);
+        let endpoints = read_endpoints(layers, "listeners", violations);
+        let protocols = read_protocols(layers, &controllers, &endpoints, violations);
+        let protocol = |name: &str| {
+            protocols.iter().find(|(existing, _)| existing == name).map(|(_, protocol)| *protocol)
+        };
         let mut listeners = Vec::new();
         for endpoint in &endpoints {
             let Some(protocol) = protocol(&endpoint.name) else {
                 let problem = format!("No security protocol defined for listener {}", endpoint.name);
                 let remedy = format!("add {}:PLAINTEXT to listener.security.protocol.map", endpoint.name);
-                rules.push(
+                violations.push(
                     RuleViolation::new("listeners", problem, remedy).with_prefix(MessagePrefix::Listeners),
                 );
                 continue;
@@ -191,19 +192,20 @@ impl Listeners {
         }
         let advertised =
             if layers.explicit_text("advertised.listeners").is_some_and(|text| !text.trim().is_empty()) {
-                read_endpoints(layers, "advertised.listeners", rules)
+                read_endpoints(layers, "advertised.listeners", violations)
             } else {
                 endpoints.iter().filter(|endpoint| !controllers.contains(&endpoint.name)).cloned().collect()
             };
         // A Kafka controller starts even if the inter-broker settings are invalid, so errors only count on
         // brokers.
         let mut ignored = Vec::new();
-        let named = inter_broker(layers, &protocols, if is_broker { rules } else { &mut ignored });
-        let to_brokers = named.clone().unwrap_or_else(|| "PLAINTEXT".into());
+        let inter_broker_name =
+            inter_broker(layers, &protocols, if is_broker { violations } else { &mut ignored });
+        let to_brokers = inter_broker_name.clone().unwrap_or_else(|| "PLAINTEXT".into());
         Self {
             listeners,
             advertised,
-            inter_broker: if is_broker { named } else { None },
+            inter_broker: if is_broker { inter_broker_name } else { None },
             to_brokers,
             controllers,
             protocols,
@@ -215,7 +217,7 @@ fn names(list: &[String]) -> Vec<String> {
     list.iter().map(|name| name.to_uppercase()).collect()
 }
 
-fn read_endpoints(layers: &Layers, key: &'static str, rules: &mut Vec<RuleViolation>) -> Vec<Endpoint> {
+fn read_endpoints(layers: &Layers, key: &'static str, violations: &mut Vec<RuleViolation>) -> Vec<Endpoint> {
     let mut endpoints = Vec::new();
     for text in layers.list(key) {
         match Endpoint::parse(&text) {
@@ -223,7 +225,8 @@ fn read_endpoints(layers: &Layers, key: &'static str, rules: &mut Vec<RuleViolat
             None => {
                 let problem = format!("Unable to parse {text} to a broker endpoint");
                 let remedy = "write it as NAME://host:port, for example PLAINTEXT://localhost:9092";
-                rules.push(RuleViolation::new(key, problem, remedy).with_prefix(MessagePrefix::Listeners));
+                violations
+                    .push(RuleViolation::new(key, problem, remedy).with_prefix(MessagePrefix::Listeners));
             }
         }
     }
@@ -235,7 +238,7 @@ fn read_protocols(
     layers: &Layers,
     controllers: &[String],
     endpoints: &[Endpoint],
-    rules: &mut Vec<RuleViolation>,
+    violations: &mut Vec<RuleViolation>,
 ) -> Vec<(String, SecurityProtocol)> {
     const KEY: &str = "listener.security.protocol.map";
     let text = layers.text(KEY).unwrap_or_default();
@@ -243,7 +246,7 @@ fn read_protocols(
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let Some((name, protocol)) = entry.rsplit_once(':') else {
             let problem = format!("Unable to parse {entry} in {KEY}");
-            rules.push(
+            violations.push(
                 RuleViolation::new(KEY, problem, "write entries as NAME:PROTOCOL")
                     .with_prefix(MessagePrefix::None),
             );
@@ -254,7 +257,7 @@ fn read_protocols(
             None => {
                 let problem = format!("Invalid security protocol `{protocol}` defined in {KEY}");
                 let remedy = "use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
-                rules.push(RuleViolation::new(KEY, problem, remedy).with_prefix(MessagePrefix::None));
+                violations.push(RuleViolation::new(KEY, problem, remedy).with_prefix(MessagePrefix::None));
             }
         }
     }
@@ -263,7 +266,8 @@ fn read_protocols(
     if layers.explicit_text(KEY).is_none() && !is_secure {
         // As in Kafka, the default map assigns PLAINTEXT to all controller listeners, unless some listener is
         // named after a protocol with encryption or authentication.
-        let unmapped = controllers.iter().filter(|name| protocols.iter().all(|(known, _)| known != *name));
+        let unmapped =
+            controllers.iter().filter(|name| protocols.iter().all(|(existing, _)| existing != *name));
         let added: Vec<_> = unmapped.map(|name| (name.clone(), SecurityProtocol::Plaintext)).collect();
         protocols.extend(added);
     }
@@ -275,11 +279,11 @@ fn read_protocols(
 fn inter_broker(
     layers: &Layers,
     protocols: &[(String, SecurityProtocol)],
-    rules: &mut Vec<RuleViolation>,
+    violations: &mut Vec<RuleViolation>,
 ) -> Option<String> {
     let named = layers.text("inter.broker.listener.name").filter(|name| !name.is_empty());
     if named.is_some() && layers.explicit_text("security.inter.broker.protocol").is_some() {
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             "security.inter.broker.protocol",
             "Only one of inter.broker.listener.name and security.inter.broker.protocol should be set.",
             "remove security.inter.broker.protocol",
@@ -287,8 +291,8 @@ fn inter_broker(
     }
     let Some(name) = named else { return layers.text("security.inter.broker.protocol") };
     let name = name.to_uppercase();
-    if protocols.iter().all(|(known, _)| *known != name) {
-        rules.push(RuleViolation::new(
+    if protocols.iter().all(|(existing, _)| *existing != name) {
+        violations.push(RuleViolation::new(
             "inter.broker.listener.name",
             format!(
                 "Listener with name {name} defined in inter.broker.listener.name not found in \

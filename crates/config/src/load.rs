@@ -63,7 +63,7 @@ pub struct LoadedConfig {
 /// # Errors
 /// All errors of the configuration. A syntax error in the file or an argument is reported alone.
 pub fn load(inputs: &ConfigSources<'_>) -> Result<LoadedConfig, ConfigErrors> {
-    let (mut settings, mut warnings) = gather(inputs)?;
+    let (mut settings, mut warnings) = merge_sources(inputs)?;
     let mut errors = fill_placeholders(&mut settings, inputs);
     if errors.is_empty() {
         errors = check_values(&settings);
@@ -75,12 +75,12 @@ pub fn load(inputs: &ConfigSources<'_>) -> Result<LoadedConfig, ConfigErrors> {
     }
     let layers = Layers::static_only(settings);
     let broker = BrokerConfig::resolve(&layers)
-        .map_err(|rules| ConfigErrors::of_rules(rules, &layers.static_config))?;
+        .map_err(|violations| ConfigErrors::of_rules(violations, &layers.static_config))?;
     // `resolve` must not make these checks, because it also validates dynamic changes, for which they have a
     // different error message.
-    let rules = tiering::violations_in_defaults(&layers);
-    if broker.is_broker && !rules.is_empty() {
-        return Err(ConfigErrors::of_rules(rules, &layers.static_config));
+    let violations = tiering::violations_in_defaults(&layers);
+    if broker.is_broker && !violations.is_empty() {
+        return Err(ConfigErrors::of_rules(violations, &layers.static_config));
     }
     warnings.extend(warnings::all(&broker));
     Ok(LoadedConfig { settings: layers.static_config, broker, warnings })
@@ -92,31 +92,31 @@ pub fn load(inputs: &ConfigSources<'_>) -> Result<LoadedConfig, ConfigErrors> {
 /// # Errors
 /// If the sources cannot be read, for example after a syntax error.
 pub fn inspect(inputs: &ConfigSources<'_>) -> Result<(LoadedConfig, Vec<ConfigError>), ConfigErrors> {
-    let (mut settings, mut warnings) = gather(inputs)?;
-    let names = |errors: &[ConfigError], name: &str| {
+    let (mut settings, mut warnings) = merge_sources(inputs)?;
+    let has_error_for = |errors: &[ConfigError], name: &str| {
         errors.iter().any(|error| matches!(error, ConfigError::Value { key, .. } if key == name))
     };
     let mut errors = fill_placeholders(&mut settings, inputs);
     let mut invalid = check_values(&settings);
     // Only the first error of each key is reported, here and for the violations below, because the later ones
     // would follow from it.
-    invalid.retain(|error| !matches!(error, ConfigError::Value { key, .. } if names(&errors, key)));
+    invalid.retain(|error| !matches!(error, ConfigError::Value { key, .. } if has_error_for(&errors, key)));
     errors.extend(invalid);
     errors.extend(jvm::refusals(inputs.environment));
     errors.extend(environment::refusals(&settings));
     let broker = BrokerConfig::unchecked(settings).with_dynamic_configs(&Overrides::new(), &Overrides::new());
-    let mut rules = broker.violations.clone();
+    let mut violations = broker.violations.clone();
     if broker.is_broker {
-        rules.extend(tiering::violations_in_defaults(&broker.layers));
+        violations.extend(tiering::violations_in_defaults(&broker.layers));
     }
-    rules.retain(|rule| !names(&errors, rule.key));
-    errors.extend(ConfigErrors::of_rules(rules, &broker.layers.static_config).0);
+    violations.retain(|rule| !has_error_for(&errors, rule.key));
+    errors.extend(ConfigErrors::of_rules(violations, &broker.layers.static_config).0);
     warnings.extend(warnings::all(&broker));
     Ok((LoadedConfig { settings: Arc::clone(&broker.layers.static_config), broker, warnings }, errors))
 }
 
 /// Merges all sources. Returns their values, and the warnings about them.
-fn gather(inputs: &ConfigSources<'_>) -> Result<(Settings, Vec<String>), ConfigErrors> {
+fn merge_sources(inputs: &ConfigSources<'_>) -> Result<(Settings, Vec<String>), ConfigErrors> {
     // The sources are in order of increasing precedence. The first holds the single-node defaults.
     let mut sources = ["without a file", "file", "environment", "arguments"].map(FlatSource::new);
     read_file(inputs.file, &mut sources[1])?;
@@ -129,7 +129,7 @@ fn gather(inputs: &ConfigSources<'_>) -> Result<(Settings, Vec<String>), ConfigE
         if let Some(bitnami) = &bitnami {
             bitnami.add_defaults(&given, &mut sources[2])?;
         }
-        single_node_defaults::config(&mut sources);
+        single_node_defaults::add_defaults(&mut sources);
     }
     let mut settings = flat_source::merge(&sources);
     sync_node_id_and_broker_id(&mut settings);
@@ -140,7 +140,7 @@ fn gather(inputs: &ConfigSources<'_>) -> Result<(Settings, Vec<String>), ConfigE
         settings.set_logins(parse_file(file.text).map_err(error)?);
     }
     let warnings = match &bitnami {
-        Some(bitnami) => bitnami.secure(&mut settings)?,
+        Some(bitnami) => bitnami.add_security_settings(&mut settings)?,
         None => Vec::new(),
     };
     Ok((settings, warnings))
@@ -180,7 +180,7 @@ fn sync_node_id_and_broker_id(settings: &mut Settings) {
 
 /// Returns an error for each known key whose value has the wrong type or is out of range.
 fn check_values(settings: &Settings) -> Vec<ConfigError> {
-    let bad = known(settings).filter_map(|(name, setting, key)| {
+    let bad = known_settings(settings).filter_map(|(name, setting, key)| {
         let problem = match Value::parse(key, &setting.text).err()? {
             // The `ConfigError` names the key and the value already.
             ValueError::Invalid { problem, .. } => problem,
@@ -211,7 +211,7 @@ fn fill_placeholders(settings: &mut Settings, inputs: &ConfigSources<'_>) -> Vec
 
 /// Returns the known keys that were set, except derived values such as those from
 /// `sync_node_id_and_broker_id`.
-fn known(settings: &Settings) -> impl Iterator<Item = (&str, &Setting, &'static Key)> {
+fn known_settings(settings: &Settings) -> impl Iterator<Item = (&str, &Setting, &'static Key)> {
     let set = settings.iter().filter(|(_, setting)| !matches!(setting.origin, Origin::Derived(_)));
     set.filter_map(|(name, setting)| Some((name, setting, table::find_broker(name)?)))
 }

@@ -59,14 +59,14 @@ impl LogLevel {
 pub const ROOT_LOGGER: &str = "root";
 
 /// Maximum number of loggers with an explicit level. Further ones are refused.
-const MAX_OWN: usize = 1000;
+const MAX_EXPLICIT_LEVELS: usize = 1000;
 
 /// Levels of all loggers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLevels {
     root: LogLevel,
     /// The levels that were set. Other loggers inherit theirs.
-    own: BTreeMap<String, LogLevel>,
+    explicit: BTreeMap<String, LogLevel>,
 }
 
 impl Default for LogLevels {
@@ -80,22 +80,22 @@ impl LogLevels {
     /// `kafka.request.logger` is raised explicitly.
     pub fn new(root: LogLevel) -> Self {
         let requests = ("kafka.request.logger".to_owned(), root.min(LogLevel::Warn));
-        Self { root, own: BTreeMap::from([requests]) }
+        Self { root, explicit: BTreeMap::from([requests]) }
     }
 
     /// Sets the level of a logger. `None` lets it inherit the level again.
     pub fn set(&mut self, logger: &str, level: Option<LogLevel>) {
         match level {
             Some(level) if logger == ROOT_LOGGER => self.root = level,
-            Some(level) => drop(self.own.insert(logger.to_owned(), level)),
-            None => drop(self.own.remove(logger)),
+            Some(level) => drop(self.explicit.insert(logger.to_owned(), level)),
+            None => drop(self.explicit.remove(logger)),
         }
     }
 
     /// Returns all loggers with their levels.
     pub fn all(&self) -> BTreeMap<String, LogLevel> {
-        let modules = MODULES.iter().flat_map(|(module, kafkas)| kafkas.iter().chain([module]));
-        let own = self.own.keys().map(String::as_str);
+        let modules = MODULES.iter().flat_map(|(module, kafka_loggers)| kafka_loggers.iter().chain([module]));
+        let own = self.explicit.keys().map(String::as_str);
         let names: BTreeSet<&str> = modules.chain(CLASSES).copied().chain(PACKAGES).chain(own).collect();
         let levels = names.into_iter().map(|name| (name.to_owned(), self.level(name)));
         levels.chain([(ROOT_LOGGER.to_owned(), self.root)]).collect()
@@ -103,18 +103,19 @@ impl LogLevels {
 
     /// True if setting a level for all these loggers stays within the limit on explicit levels.
     pub fn can_set_all<'a>(&self, loggers: impl Iterator<Item = &'a str>) -> bool {
-        let new = loggers.filter(|logger| *logger != ROOT_LOGGER && !self.own.contains_key(*logger)).count();
-        self.own.len() + new <= MAX_OWN
+        let new =
+            loggers.filter(|logger| *logger != ROOT_LOGGER && !self.explicit.contains_key(*logger)).count();
+        self.explicit.len() + new <= MAX_EXPLICIT_LEVELS
     }
 
     /// True if there is a logger with this name.
     pub fn has(&self, logger: &str) -> bool {
         let is_below = |name: &str, dot| logger.strip_prefix(name).is_some_and(|rest| rest.starts_with(dot));
         logger == ROOT_LOGGER
-            || self.own.contains_key(logger)
+            || self.explicit.contains_key(logger)
             || PACKAGES.iter().any(|package| logger == *package || is_below(package, "."))
-            || MODULES.iter().any(|(module, kafkas)| {
-                logger == *module || kafkas.contains(&logger) || is_below(module, "::")
+            || MODULES.iter().any(|(module, kafka_loggers)| {
+                logger == *module || kafka_loggers.contains(&logger) || is_below(module, "::")
             })
     }
 
@@ -126,7 +127,7 @@ impl LogLevels {
     /// Returns the levels by module path prefix. For a log line, the longest matching prefix applies.
     pub fn by_module(&self) -> BTreeMap<&str, LogLevel> {
         let modules = MODULES.iter().map(|(module, _)| (*module, self.level(module)));
-        self.own.iter().map(|(name, level)| (name.as_str(), *level)).chain(modules).collect()
+        self.explicit.iter().map(|(name, level)| (name.as_str(), *level)).chain(modules).collect()
     }
 
     /// Returns the root level, which applies to modules that match no prefix.
@@ -138,11 +139,12 @@ impl LogLevels {
     /// The logger of a single class can make the module more verbose, but not less.
     fn module_level(&self, module: &str) -> LogLevel {
         let known = MODULES.iter().filter(|(known, _)| module.starts_with(known));
-        let Some((_, kafkas)) = known.max_by_key(|(known, _)| known.len()) else { return self.root };
-        let set = kafkas.iter().filter_map(|kafka| self.inherited(kafka));
+        let Some((_, kafka_loggers)) = known.max_by_key(|(known, _)| known.len()) else { return self.root };
+        let set = kafka_loggers.iter().filter_map(|kafka| self.inherited(kafka));
         let level =
             set.max_by_key(|(name, level)| (name.len(), *level)).map_or(self.root, |(_, level)| level);
-        let classes = self.own.iter().filter(|(name, _)| owner(name) == Some(kafkas));
+        let classes =
+            self.explicit.iter().filter(|(name, _)| loggers_of_owning_module(name) == Some(kafka_loggers));
         classes.map(|(_, level)| *level).fold(level, LogLevel::max)
     }
 
@@ -151,7 +153,7 @@ impl LogLevels {
     fn inherited<'a>(&self, logger: &'a str) -> Option<(&'a str, LogLevel)> {
         let mut name = logger;
         loop {
-            if let Some(level) = self.own.get(name) {
+            if let Some(level) = self.explicit.get(name) {
                 return Some((name, *level));
             }
             let end = name.rfind(['.', ':'])?;
@@ -161,11 +163,13 @@ impl LogLevels {
 }
 
 /// Returns the Kafka loggers of the Rust module that does the work of the given Kafka class.
-fn owner(class: &str) -> Option<&'static &'static [&'static str]> {
+fn loggers_of_owning_module(class: &str) -> Option<&'static &'static [&'static str]> {
     let is_in = |package: &str| class.strip_prefix(package).is_some_and(|rest| rest.starts_with('.'));
-    let known = MODULES.iter().flat_map(|(_, kafkas)| kafkas.iter().map(move |kafka| (*kafka, kafkas)));
+    let known = MODULES
+        .iter()
+        .flat_map(|(_, kafka_loggers)| kafka_loggers.iter().map(move |kafka| (*kafka, kafka_loggers)));
     let found = known.filter(|(kafka, _)| *kafka == class || is_in(kafka));
-    found.max_by_key(|(kafka, _)| kafka.len()).map(|(_, kafkas)| kafkas)
+    found.max_by_key(|(kafka, _)| kafka.len()).map(|(_, kafka_loggers)| kafka_loggers)
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub struct MemoryBudget {
 impl MemoryBudget {
     /// Divides the budget. A pool whose size is set explicitly gets that size.
     pub(crate) fn read(layers: &Layers) -> Self {
-        let set = set_bytes(layers, KEY).filter(|bytes| *bytes > 0);
+        let set = explicit_bytes(layers, KEY).filter(|bytes| *bytes > 0);
         let total =
             set.map_or(layers.static_config.memory, |bytes| MemoryLimit { bytes, origin: MemoryOrigin::Key });
         let dirs = log_dirs(layers);
@@ -53,7 +53,7 @@ impl MemoryBudget {
             let share = if total.bytes >= AMPLE { size.cap } else { None };
             // Share groups also work without their pool, so it only gets a fraction of what exceeds the
             // smallest budget, which has nothing to spare.
-            let spared = if pool == MemoryPool::Queues { SMALLEST } else { 0 };
+            let spared = if pool == MemoryPool::ShareGroups { SMALLEST } else { 0 };
             let share = share.unwrap_or(total.bytes.saturating_sub(spared) / pool::SHARES * size.shares);
             share.min(size.cap.unwrap_or(usize::MAX)).max(size.floor)
         });
@@ -116,7 +116,7 @@ impl MemoryBudget {
             let Some(key) = pool.key() else { continue };
             let is_lowered = pool.size(log_dirs(layers)).cap.is_some_and(|cap| self.of(pool) < cap);
             if is_lowered && configured_pool_size(layers, pool).is_none() {
-                values.insert(key, self.of(pool) / copies(layers, pool));
+                values.insert(key, self.of(pool) / instance_count(layers, pool));
             }
         }
         // Unlike the others, this setting is lowered even if it is set explicitly, because Kafka's sample
@@ -134,10 +134,11 @@ impl MemoryBudget {
     /// Returns warnings about settings that do not fit into the available memory, one line each.
     pub(crate) fn warnings(&self, layers: &Layers) -> Vec<String> {
         let mut warnings = Vec::new();
-        let found = layers.static_config.memory;
-        if self.total.bytes > found.bytes && found.origin != MemoryOrigin::Assumed {
-            warnings
-                .push(format!("{KEY} is more than {found}. The kernel may kill this node: lower the value"));
+        let detected_limit = layers.static_config.memory;
+        if self.total.bytes > detected_limit.bytes && detected_limit.origin != MemoryOrigin::Assumed {
+            warnings.push(format!(
+                "{KEY} is more than {detected_limit}. The kernel may kill this node: lower the value"
+            ));
         }
         let sum = self.pools().fold(0_usize, |sum, (_, bytes)| sum.saturating_add(bytes));
         let set = self.pools().filter(|(pool, _)| configured_pool_size(layers, *pool).is_some());
@@ -152,7 +153,9 @@ impl MemoryBudget {
             ));
         }
         let largest = layers.number(REQUEST_MAX).unsigned_abs() as usize;
-        if set_bytes(layers, REQUEST_MAX).is_some_and(|set| set > largest && set != default_request_max()) {
+        if explicit_bytes(layers, REQUEST_MAX)
+            .is_some_and(|set| set > largest && set != default_request_max())
+        {
             warnings.push(format!(
                 "{REQUEST_MAX} is lowered to {largest}, which is half of the memory for requests. For larger \
                  requests, raise queued.max.request.bytes"
@@ -171,20 +174,21 @@ impl fmt::Display for MemoryBudget {
 }
 
 /// Returns the value of a setting if it is set explicitly and is not negative.
-fn set_bytes(layers: &Layers, key: &str) -> Option<usize> {
+fn explicit_bytes(layers: &Layers, key: &str) -> Option<usize> {
     layers.explicit_text(key)?.trim().parse().ok()
 }
 
 /// Returns the size of a pool if it is set explicitly. `queued.max.request.bytes=0` counts as unset, because
 /// it is no limit in Kafka either.
 fn configured_pool_size(layers: &Layers, pool: MemoryPool) -> Option<usize> {
-    let bytes = set_bytes(layers, pool.key()?).filter(|bytes| *bytes > 0 || pool != MemoryPool::Requests)?;
-    Some(bytes.saturating_mul(copies(layers, pool)))
+    let bytes =
+        explicit_bytes(layers, pool.key()?).filter(|bytes| *bytes > 0 || pool != MemoryPool::Requests)?;
+    Some(bytes.saturating_mul(instance_count(layers, pool)))
 }
 
 /// Returns the factor between a pool's setting and its total size. The size of the tail cache is set per log
 /// directory.
-fn copies(layers: &Layers, pool: MemoryPool) -> usize {
+fn instance_count(layers: &Layers, pool: MemoryPool) -> usize {
     if pool == MemoryPool::TailCache { log_dirs(layers) } else { 1 }
 }
 
@@ -194,7 +198,7 @@ fn log_dirs(layers: &Layers) -> usize {
 
 /// Returns `socket.request.max.bytes` as configured, before the budget lowers it.
 pub(crate) fn configured_request_max(layers: &Layers) -> usize {
-    set_bytes(layers, REQUEST_MAX).unwrap_or_else(default_request_max)
+    explicit_bytes(layers, REQUEST_MAX).unwrap_or_else(default_request_max)
 }
 
 fn default_request_max() -> usize {

@@ -28,19 +28,19 @@ impl Pattern {
         if text.len() > MAX_LENGTH {
             return None;
         }
-        let Ok(found) = ast::visit(&ast::parse::Parser::new().parse(text).ok()?, Classes::default());
-        if found.ignores_case && found.wide > MAX_WIDE {
+        let Ok(classes) = ast::visit(&ast::parse::Parser::new().parse(text).ok()?, Classes::default());
+        if classes.ignores_case && classes.wide > MAX_WIDE {
             return None;
         }
         // Anchor the pattern at both ends, and replace its Perl classes with their ASCII-only forms.
-        let mut whole = String::from(r"\A(?:");
+        let mut anchored = String::from(r"\A(?:");
         let mut copied = 0;
-        for (span, ascii) in &found.perl {
-            whole.extend([&text[copied..span.start.offset], ascii]);
+        for (span, ascii) in &classes.perl {
+            anchored.extend([&text[copied..span.start.offset], ascii]);
             copied = span.end.offset;
         }
-        whole.extend([&text[copied..], r")\z"]);
-        RegexBuilder::new(&whole).size_limit(MAX_COMPILED).build().ok().map(Self)
+        anchored.extend([&text[copied..], r")\z"]);
+        RegexBuilder::new(&anchored).size_limit(MAX_COMPILED).build().ok().map(Self)
     }
 
     /// True if the pattern matches the whole name.

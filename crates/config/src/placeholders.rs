@@ -127,12 +127,12 @@ fn replace(text: &str, providers: &Providers) -> Result<Option<String>, String> 
     let mut is_changed = false;
     while let Some((before, inside, behind)) = placeholder(rest) {
         out.push_str(before);
-        let provider = inside.split_once(':').and_then(|(name, at)| {
-            Some((providers.declared.iter().find(|provider| provider.name == name)?, at))
+        let provider = inside.split_once(':').and_then(|(name, reference)| {
+            Some((providers.declared.iter().find(|provider| provider.name == name)?, reference))
         });
         match provider {
-            Some((provider, at)) => {
-                out.push_str(&provider.value(at, &providers.sources)?);
+            Some((provider, reference)) => {
+                out.push_str(&provider.value(reference, &providers.sources)?);
                 is_changed = true;
             }
             None => out.extend(["${", inside, "}"]),
@@ -182,16 +182,18 @@ impl Provider {
         }))
     }
 
-    /// Resolves a placeholder. `at` is the part after the provider's name.
-    fn value(&self, at: &str, Sources { environment, files }: &Sources) -> Result<String, String> {
+    /// Resolves a placeholder. `reference` is the part after the provider's name.
+    fn value(&self, reference: &str, Sources { environment, files }: &Sources) -> Result<String, String> {
         if self.kind == ProviderType::Variable {
-            let is_allowed = self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(at));
-            let found = environment.iter().find(|(name, _)| name == at && is_allowed);
-            let problem = || format!("the config provider {} has no environment variable {at}", self.name);
+            let is_allowed = self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(reference));
+            let found = environment.iter().find(|(name, _)| name == reference && is_allowed);
+            let problem =
+                || format!("the config provider {} has no environment variable {reference}", self.name);
             return found.map(|(_, value)| value.clone()).ok_or_else(problem);
         }
-        let (path, key) =
-            at.split_once(':').ok_or_else(|| format!("a placeholder of {} needs a path", self.name))?;
+        let (path, key) = reference
+            .split_once(':')
+            .ok_or_else(|| format!("a placeholder of {} needs a path", self.name))?;
         let path = Path::new(path);
         // A path with `..` could leave the allowed directories.
         let is_plain = path.components().all(|part| part != Component::ParentDir);

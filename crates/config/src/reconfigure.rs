@@ -29,32 +29,36 @@ const THREADS: &[&str] = &[
 const CLEANER: &str = "log.cleaner.threads";
 const NETWORK: &str = "num.network.threads";
 
-/// Checks the complete new configs of a broker resource (`wanted`) against this broker's current
+/// Checks the complete new configs of a broker resource (`new_configs`) against this broker's current
 /// configuration. Kafka responds with INVALID_REQUEST if they are refused.
 ///
 /// # Errors
 /// Kafka's message for the first violated rule.
 pub fn validate_broker_change(
-    now: &Layers,
-    wanted: &Overrides,
+    current: &Layers,
+    new_configs: &Overrides,
     resource: BrokerResource,
 ) -> Result<(), String> {
     let (before, other) = match resource {
-        BrokerResource::One => (&now.broker, &now.cluster),
-        BrokerResource::Default => (&now.cluster, &now.broker),
+        BrokerResource::One => (&current.broker, &current.cluster),
+        BrokerResource::Default => (&current.cluster, &current.broker),
     };
-    dynamic::check(&now.static_config.providers, before, wanted, other)?;
-    validate_broker_overrides(&outdated::to_check(Scope::Broker, before, wanted), resource)?;
+    dynamic::check(&current.static_config.providers, before, new_configs, other)?;
+    validate_broker_overrides(&outdated::to_check(Scope::Broker, before, new_configs), resource)?;
     let next = match resource {
-        BrokerResource::One => Layers::new(now.static_config.clone(), now.cluster.clone(), wanted.clone()),
-        BrokerResource::Default => Layers::new(now.static_config.clone(), wanted.clone(), now.broker.clone()),
+        BrokerResource::One => {
+            Layers::new(current.static_config.clone(), current.cluster.clone(), new_configs.clone())
+        }
+        BrokerResource::Default => {
+            Layers::new(current.static_config.clone(), new_configs.clone(), current.broker.clone())
+        }
     };
-    required(now, &next)?;
-    let refused = threads(now, &next)
-        .or_else(|| listener_threads(now, wanted))
+    check_startup_rules(current, &next)?;
+    let refused = thread_count_problem(current, &next)
+        .or_else(|| listener_threads_problem(current, new_configs))
         .or_else(|| tiering::check_changed_defaults(&next).err())
-        .or_else(|| reporters(now, &next))
-        .or_else(|| protocols(now, &next));
+        .or_else(|| reporters_problem(current, &next))
+        .or_else(|| protocols_problem(current, &next));
     refused.map_or(Ok(()), |problem| {
         Err(format!(
             "Invalid value org.apache.kafka.common.config.ConfigException: {problem} for configuration Invalid dynamic \
@@ -64,10 +68,10 @@ pub fn validate_broker_change(
 }
 
 /// Refuses values with which a broker would not start. Ignores rules that the current values already violate.
-fn required(now: &Layers, next: &Layers) -> Result<(), String> {
-    let broken = |layers: &Layers| BrokerConfig::resolve(layers).err().unwrap_or_default();
-    let before = broken(now);
-    let new: Option<RuleViolation> = broken(next).into_iter().find(|rule| !before.contains(rule));
+fn check_startup_rules(current: &Layers, next: &Layers) -> Result<(), String> {
+    let violations_of = |layers: &Layers| BrokerConfig::resolve(layers).err().unwrap_or_default();
+    let before = violations_of(current);
+    let new: Option<RuleViolation> = violations_of(next).into_iter().find(|rule| !before.contains(rule));
     let failed = |problem: String| Err(format!("requirement failed: {problem}"));
     match new {
         // Kafka detects these errors in different code, which adds no prefix to their messages.
@@ -82,12 +86,12 @@ fn required(now: &Layers, next: &Layers) -> Result<(), String> {
             )),
             MessagePrefix::None => Err(problem),
         },
-        None => cleaner_buffer(next).map_or(Ok(()), failed),
+        None => cleaner_buffer_problem(next).map_or(Ok(()), failed),
     }
 }
 
 /// Refuses a deduplication buffer that leaves each cleaner thread 1 MiB or less.
-fn cleaner_buffer(next: &Layers) -> Option<String> {
+fn cleaner_buffer_problem(next: &Layers) -> Option<String> {
     let key = "log.cleaner.dedupe.buffer.size";
     // A size that the memory budget has chosen must not block changes of other keys.
     if next.derived_value(key).is_some() {
@@ -99,12 +103,12 @@ fn cleaner_buffer(next: &Layers) -> Option<String> {
 }
 
 /// Refuses a change that resizes a thread pool by more than a factor of two.
-fn threads(now: &Layers, next: &Layers) -> Option<String> {
-    let pools = THREADS.iter().find_map(|key| pool(key, now.number(key), next.number(key)));
-    pools.or_else(|| cleaner_threads(now.number(CLEANER), next.number(CLEANER)))
+fn thread_count_problem(current: &Layers, next: &Layers) -> Option<String> {
+    let pools = THREADS.iter().find_map(|key| pool_size_problem(key, current.number(key), next.number(key)));
+    pools.or_else(|| cleaner_threads_problem(current.number(CLEANER), next.number(CLEANER)))
 }
 
-fn pool(key: &str, old: i64, new: i64) -> Option<String> {
+fn pool_size_problem(key: &str, old: i64, new: i64) -> Option<String> {
     let problem = if new < old / 2 {
         format!("value should be at least half the current value {old}")
     } else if new > old * 2 {
@@ -115,7 +119,7 @@ fn pool(key: &str, old: i64, new: i64) -> Option<String> {
     Some(format!("Dynamic thread count update validation failed for {key}={new}, {problem}"))
 }
 
-fn cleaner_threads(old: i64, new: i64) -> Option<String> {
+fn cleaner_threads_problem(old: i64, new: i64) -> Option<String> {
     if new < 1 && new != old {
         return Some("Log cleaner threads should be at least 1".into());
     }
@@ -130,24 +134,24 @@ fn cleaner_threads(old: i64, new: i64) -> Option<String> {
 }
 
 /// Checks the network threads of single listeners (`listener.name.<name>.num.network.threads`).
-fn listener_threads(now: &Layers, wanted: &Overrides) -> Option<String> {
+fn listener_threads_problem(current: &Layers, new_configs: &Overrides) -> Option<String> {
     let key = table::find_broker(NETWORK)?;
-    let own = wanted.iter().filter(|(name, _)| table::listener_base(name) == Some(NETWORK));
+    let own = new_configs.iter().filter(|(name, _)| table::listener_base(name) == Some(NETWORK));
     own.filter_map(|(name, text)| {
         let number = |text: &str| match Value::parse(key, text) {
             Ok(Value::Number(number)) => Some(number),
             _ => None,
         };
-        let old = now.explicit_text(name).and_then(number).unwrap_or_else(|| now.number(NETWORK));
-        pool(NETWORK, old, number(text)?)
+        let old = current.explicit_text(name).and_then(number).unwrap_or_else(|| current.number(NETWORK));
+        pool_size_problem(NETWORK, old, number(text)?)
     })
     .next()
 }
 
 /// Refuses new metrics reporters, because their Java classes cannot be loaded.
-fn reporters(now: &Layers, next: &Layers) -> Option<String> {
+fn reporters_problem(current: &Layers, next: &Layers) -> Option<String> {
     const KEY: &str = "metric.reporters";
-    let known = now.list(KEY);
+    let known = current.list(KEY);
     let is_new =
         |class: &String| !known.contains(class) && class != "org.apache.kafka.common.metrics.JmxReporter";
     next.list(KEY).iter().any(is_new).then(|| {
@@ -159,11 +163,14 @@ fn reporters(now: &Layers, next: &Layers) -> Option<String> {
 }
 
 /// Refuses a new security protocol for an open listener.
-fn protocols(now: &Layers, next: &Layers) -> Option<String> {
-    let now = BrokerConfig::resolve(now).ok()?;
+fn protocols_problem(current: &Layers, next: &Layers) -> Option<String> {
+    let current = BrokerConfig::resolve(current).ok()?;
     let next = BrokerConfig::resolve(next).ok()?;
     let changed = next.listeners.listeners.iter().find(|listener| {
-        now.listeners.protocol(&listener.endpoint.name).is_some_and(|protocol| protocol != listener.protocol)
+        current
+            .listeners
+            .protocol(&listener.endpoint.name)
+            .is_some_and(|protocol| protocol != listener.protocol)
     })?;
     let name = &changed.endpoint.name;
     Some(format!("Security protocol cannot be updated for existing listener ListenerName({name})"))
@@ -194,41 +201,41 @@ mod tests {
         Layers::new(fixed.into(), overrides(cluster), overrides(broker))
     }
 
-    fn one(now: &Layers, key: &str, value: &str) -> Result<(), String> {
-        validate_broker_change(now, &overrides(&[(key, value)]), BrokerResource::One)
+    fn one(current: &Layers, key: &str, value: &str) -> Result<(), String> {
+        validate_broker_change(current, &overrides(&[(key, value)]), BrokerResource::One)
     }
 
-    fn all(now: &Layers, key: &str, value: &str) -> Result<(), String> {
-        validate_broker_change(now, &overrides(&[(key, value)]), BrokerResource::Default)
+    fn all(current: &Layers, key: &str, value: &str) -> Result<(), String> {
+        validate_broker_change(current, &overrides(&[(key, value)]), BrokerResource::Default)
     }
 
     #[test]
     fn limits_change_of_thread_pools_to_half_and_double() {
         let key = "num.io.threads";
-        let now = running(&[], &[]);
-        let fits: Vec<i64> = (1..20).filter(|count| one(&now, key, &count.to_string()).is_ok()).collect();
+        let current = running(&[], &[]);
+        let fits: Vec<i64> = (1..20).filter(|count| one(&current, key, &count.to_string()).is_ok()).collect();
         assert_eq!(fits, (2..=10).collect::<Vec<_>>(), "five threads may become two to ten");
         // The limits are relative to the current dynamic value, and also apply when that value is removed.
-        let now = running(&[], &[(key, "10")]);
-        assert!(one(&now, key, "20").is_ok() && one(&now, key, "4").is_err());
-        assert!(validate_broker_change(&now, &overrides(&[]), BrokerResource::One).is_ok());
-        let now = running(&[], &[(key, "20")]);
-        assert!(validate_broker_change(&now, &overrides(&[]), BrokerResource::One).is_err());
+        let current = running(&[], &[(key, "10")]);
+        assert!(one(&current, key, "20").is_ok() && one(&current, key, "4").is_err());
+        assert!(validate_broker_change(&current, &overrides(&[]), BrokerResource::One).is_ok());
+        let current = running(&[], &[(key, "20")]);
+        assert!(validate_broker_change(&current, &overrides(&[]), BrokerResource::One).is_err());
         // A cluster-wide default has no effect on a broker that overrides it.
-        assert!(all(&now, key, "1000").is_ok() && all(&running(&[], &[]), key, "1000").is_err());
+        assert!(all(&current, key, "1000").is_ok() && all(&running(&[], &[]), key, "1000").is_err());
     }
 
     #[test]
     fn ignores_rules_that_were_broken_before() {
-        let now = running(&[("log.roll.ms", "0")], &[]);
-        assert!(one(&now, "log.segment.bytes", "2000000").is_ok());
+        let current = running(&[("log.roll.ms", "0")], &[]);
+        assert!(one(&current, "log.segment.bytes", "2000000").is_ok());
         let message = "requirement failed: log.roll.ms must be greater than or equal to 1";
         assert_eq!(one(&running(&[], &[]), "log.roll.ms", "0"), Err(message.into()));
     }
 
     #[test]
     fn checks_rules_between_keys() {
-        let now = running(&[], &[]);
+        let current = running(&[], &[]);
         for (key, value, why) in [
             ("log.local.retention.ms", "999999999999", "Value must not be more than log.retention.ms"),
             (
@@ -258,7 +265,7 @@ mod tests {
                 "num.network.threads=7, value should not be greater",
             ),
         ] {
-            let refused = one(&now, key, value).expect_err(key);
+            let refused = one(&current, key, value).expect_err(key);
             assert!(refused.contains(why), "{key}={value}: {refused}");
         }
         for (key, value) in [
@@ -268,7 +275,7 @@ mod tests {
             ("log.cleaner.threads", "2"),
             ("listener.name.plaintext.num.partitions", "5"),
         ] {
-            assert_eq!(one(&now, key, value), Ok(()), "{key}={value}");
+            assert_eq!(one(&current, key, value), Ok(()), "{key}={value}");
         }
     }
 }

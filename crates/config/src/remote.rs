@@ -112,7 +112,7 @@ impl RemoteQuota {
 fn read_copy_quota(from: &mut ConfigReader<'_>) -> RemoteQuota {
     let quota = RemoteQuota::read(from, "copy");
     let limit = PlugIn::of_store(&from.layers.static_config).number(aiven::UPLOAD_LIMIT, 1..=i64::MAX);
-    let limit = of_tiering_broker(from, limit).unwrap_or(i64::MAX);
+    let limit = report_if_tiering_broker(from, limit).unwrap_or(i64::MAX);
     RemoteQuota { bytes_per_second: quota.bytes_per_second.min(limit), ..quota }
 }
 
@@ -121,12 +121,15 @@ where
     T: std::str::FromStr + std::fmt::Display + PartialOrd,
 {
     let number = PlugIn::of_metadata(&from.layers.static_config).number(name, valid);
-    of_tiering_broker(from, number)
+    report_if_tiering_broker(from, number)
 }
 
 /// Unwraps the result of reading a plug-in setting. An error is only reported on brokers with tiered storage,
 /// because Kafka does not load the plug-ins on other nodes.
-fn of_tiering_broker<T>(from: &mut ConfigReader<'_>, read: Result<Option<T>, RuleViolation>) -> Option<T> {
+fn report_if_tiering_broker<T>(
+    from: &mut ConfigReader<'_>,
+    read: Result<Option<T>, RuleViolation>,
+) -> Option<T> {
     read.unwrap_or_else(|rule| {
         if from.layers.flag(REMOTE_STORAGE_SYSTEM_ENABLE) && from.has_role("broker") {
             from.violations.push(rule);
@@ -155,7 +158,7 @@ pub(crate) enum PlugInKey {
 pub(crate) fn plug_in_key(settings: &Settings, name: &str) -> Option<PlugInKey> {
     let behind = |plug_in: PlugIn<'_>| name.strip_prefix(plug_in.prefix);
     let of_store = behind(PlugIn::of_store(settings)).and_then(aiven::key);
-    let found = of_store.or_else(|| behind(PlugIn::of_metadata(settings)).and_then(metadata_key))?;
+    let treatment = of_store.or_else(|| behind(PlugIn::of_metadata(settings)).and_then(metadata_key))?;
     Some(
         if !non_blank(settings, REMOTE_STORAGE_SYSTEM_ENABLE)
             .is_some_and(|text| text.eq_ignore_ascii_case("true"))
@@ -164,7 +167,7 @@ pub(crate) fn plug_in_key(settings: &Settings, name: &str) -> Option<PlugInKey> 
         } else if of_store.is_some() && non_blank(settings, STORE_CLASS).is_none() {
             PlugInKey::Ignored("remote.log.storage.manager.class.name is not set")
         } else {
-            found
+            treatment
         },
     )
 }
@@ -224,12 +227,12 @@ impl<'a> PlugIn<'a> {
     }
 
     fn required(self, name: &str) -> Result<&'a str, RuleViolation> {
-        self.text(name).ok_or_else(|| self.rule(name, "is not set", "set it"))
+        self.text(name).ok_or_else(|| self.violation(name, "is not set", "set it"))
     }
 
     fn flag(self, name: &str) -> Result<Option<bool>, RuleViolation> {
         let flag = self.text(name).map(|text| text.to_ascii_lowercase().parse::<bool>());
-        flag.transpose().map_err(|_| self.rule(name, "is not a boolean", "write true or false"))
+        flag.transpose().map_err(|_| self.violation(name, "is not a boolean", "write true or false"))
     }
 
     fn number<T>(self, name: &str, valid: RangeInclusive<T>) -> Result<Option<T>, RuleViolation>
@@ -239,11 +242,11 @@ impl<'a> PlugIn<'a> {
         let Some(text) = self.text(name) else { return Ok(None) };
         let number = text.parse::<T>().ok().filter(|number| valid.contains(number));
         let remedy = || format!("write a whole number, {} to {}", valid.start(), valid.end());
-        number.map(Some).ok_or_else(|| self.rule(name, "is invalid", &remedy()))
+        number.map(Some).ok_or_else(|| self.violation(name, "is invalid", &remedy()))
     }
 
     /// Builds an error. `problem` continues a sentence that begins with the key.
-    fn rule(self, name: &str, problem: &str, remedy: &str) -> RuleViolation {
+    fn violation(self, name: &str, problem: &str, remedy: &str) -> RuleViolation {
         RuleViolation::new(self.class_key, format!("{}{name} {problem}", self.prefix), remedy)
     }
 }

@@ -48,7 +48,7 @@ pub struct SaslListener {
 impl SaslListener {
     /// Returns the settings of a mechanism, if clients may use it.
     pub fn mechanism(&self, name: &str) -> Option<&SaslMechanismConfig> {
-        self.mechanisms.iter().find(|rules| rules.mechanism.name() == name)
+        self.mechanisms.iter().find(|config| config.mechanism.name() == name)
     }
 }
 
@@ -71,9 +71,10 @@ pub struct SaslMechanismConfig {
 impl SaslConfig {
     /// Returns a warning for each listener that accepts unsigned OAuth tokens.
     pub fn warnings(&self) -> Vec<String> {
-        let is_open =
-            |rules: &SaslMechanismConfig| rules.bearer.as_ref().is_some_and(|bearer| bearer.keys.is_none());
-        let open = self.listeners.iter().filter(|(_, listener)| listener.mechanisms.iter().any(is_open));
+        let accepts_unsigned =
+            |config: &SaslMechanismConfig| config.bearer.as_ref().is_some_and(|bearer| bearer.keys.is_none());
+        let open =
+            self.listeners.iter().filter(|(_, listener)| listener.mechanisms.iter().any(accepts_unsigned));
         let warning = |name: &str| {
             format!(
                 "listener {name} accepts unsigned OAuth tokens, so anyone can authenticate as any user. \
@@ -91,17 +92,17 @@ impl SaslConfig {
         // Errors in the listeners are discarded here, because `BrokerConfig` reads them too and reports them.
         let listeners = Listeners::read(&mut ConfigReader { layers: from.layers, violations: Vec::new() });
         let layers = from.layers;
-        let rules = &mut from.violations;
+        let violations = &mut from.violations;
         let uses_sasl = |name: &str| listeners.protocol(name).is_some_and(|protocol| protocol.sasl());
         let mut config = Self::default();
         for listener in listeners.listeners.iter().filter(|listener| listener.protocol.sasl()) {
             let name = &listener.endpoint.name;
-            config.listeners.insert(name.clone(), Arc::new(read_listener(layers, name, rules)));
+            config.listeners.insert(name.clone(), Arc::new(read_listener(layers, name, violations)));
         }
         let mut credentials = |name: Option<&String>, key: &'static str| {
             let name = name.filter(|name| uses_sasl(name))?;
             let credentials = read_credentials(layers, name, key);
-            credentials.map_err(|rule| rules.push(rule)).ok().map(Arc::new)
+            credentials.map_err(|rule| violations.push(rule)).ok().map(Arc::new)
         };
         config.to_brokers = credentials(listeners.inter_broker.as_ref(), BETWEEN_BROKERS);
         config.to_controllers = credentials(listeners.controllers.first(), TO_CONTROLLERS);
@@ -120,7 +121,7 @@ impl SaslConfig {
             let problem = format!(
                 "{BETWEEN_BROKERS} must be included in {ENABLED} when SASL is used for inter-broker communication"
             );
-            rules.push(RuleViolation::new(
+            violations.push(RuleViolation::new(
                 BETWEEN_BROKERS,
                 problem,
                 format!("add {} to {ENABLED}", credentials.mechanism().name()),
@@ -138,11 +139,11 @@ fn enabled_names(layers: &Layers, listener: &str) -> Vec<String> {
 /// invalid settings is reported and left out.
 fn read_listener(layers: &Layers, listener: &str, rules: &mut Vec<RuleViolation>) -> SaslListener {
     let enabled = enabled_names(layers, listener);
-    let mut found: Vec<SaslMechanismConfig> = Vec::new();
+    let mut mechanisms: Vec<SaslMechanismConfig> = Vec::new();
     for name in &enabled {
         match read_mechanism(layers, listener, name) {
-            Ok(rules) if found.iter().any(|known| known.mechanism == rules.mechanism) => {}
-            Ok(rules) => found.push(rules),
+            Ok(rules) if mechanisms.iter().any(|known| known.mechanism == rules.mechanism) => {}
+            Ok(rules) => mechanisms.push(rules),
             Err(rule) => rules.push(rule),
         }
     }
@@ -155,14 +156,14 @@ fn read_listener(layers: &Layers, listener: &str, rules: &mut Vec<RuleViolation>
         ));
     }
     let bytes = of_listener(layers, listener, "", "sasl.server.max.receive.size");
-    SaslListener { mechanisms: found, max_receive_bytes: usize::from_value(bytes) }
+    SaslListener { mechanisms, max_receive_bytes: usize::from_value(bytes) }
 }
 
 fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<SaslMechanismConfig, RuleViolation> {
     let mechanism = supported(listener, name, ENABLED)?;
     let module = login_module(layers, listener, mechanism)?;
     let get = |key: &str| text_of_listener(layers, listener, mechanism, key);
-    let place = format!("listener {listener}");
+    let error_context = format!("listener {listener}");
     check_handler(layers, listener, mechanism, SERVER_HANDLER)?;
     Ok(SaslMechanismConfig {
         mechanism,
@@ -170,11 +171,11 @@ fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<SaslMec
         max_reauth_ms: i64::from_value(of_listener(layers, listener, name, "connections.max.reauth.ms")),
         bearer: match mechanism {
             SaslMechanism::OauthBearer => {
-                let rules = TokenValidationConfig::read(&place, &module, &get)?;
-                if let Some(keys) = &rules.keys {
-                    layers.static_config.jvm.check_url(&place, KEYS_URL, &keys.url)?;
+                let validation = TokenValidationConfig::read(&error_context, &module, &get)?;
+                if let Some(keys) = &validation.keys {
+                    layers.static_config.jvm.check_url(&error_context, KEYS_URL, &keys.url)?;
                 }
-                Some(Arc::new(rules))
+                Some(Arc::new(validation))
             }
             _ => None,
         },
@@ -194,12 +195,12 @@ fn read_credentials(
     let mechanism = supported(listener, &layers.text(key).unwrap_or_default(), key)?;
     let module = login_module(layers, listener, mechanism)?;
     let get = |key: &str| text_of_listener(layers, listener, mechanism, key);
-    let place = format!("listener {listener}");
+    let error_context = format!("listener {listener}");
     check_handler(layers, listener, mechanism, LOGIN_HANDLER)?;
-    let credentials = SaslCredentials::read(mechanism, &place, &module, &get)?;
+    let credentials = SaslCredentials::read(mechanism, &error_context, &module, &get)?;
     if matches!(&credentials, SaslCredentials::Bearer(own) if !matches!(own.source, TokenSource::Unsigned(..)))
     {
-        layers.static_config.jvm.check_url(&place, TOKEN_URL, &get(TOKEN_URL).unwrap_or_default())?;
+        layers.static_config.jvm.check_url(&error_context, TOKEN_URL, &get(TOKEN_URL).unwrap_or_default())?;
     }
     Ok(credentials)
 }

@@ -32,7 +32,7 @@ pub struct Setting {
 pub struct Settings {
     by_name: BTreeMap<String, Setting>,
     logins: LoginContexts,
-    pub(crate) first_users: Vec<PasswordCredentials>,
+    pub(crate) initial_scram_users: Vec<PasswordCredentials>,
     pub(crate) providers: Arc<Providers>,
     pub(crate) jvm: JvmProperties,
     pub(crate) memory: MemoryLimit,
@@ -56,7 +56,7 @@ impl Settings {
 
     /// Returns the initial SCRAM users of a new cluster, which come from Bitnami's variables.
     pub fn initial_scram_users(&self) -> &[PasswordCredentials] {
-        &self.first_users
+        &self.initial_scram_users
     }
 
     /// Returns the value and origin of a key, if it was set.

@@ -14,17 +14,17 @@ use crate::{
 
 /// Reads the TLS settings of a client. `get` looks up a client property, and must also return empty values.
 pub fn client_tls_config<'a>(get: &dyn Fn(&str) -> Option<&'a str>) -> TlsConfig {
-    let whole = |key: &str| get(key).map(|text| java_trim(text).to_owned());
-    let text = |key: &str| whole(key).filter(|text| !text.is_empty());
+    let text_or_empty = |key: &str| get(key).map(|text| java_trim(text).to_owned());
+    let text = |key: &str| text_or_empty(key).filter(|text| !text.is_empty());
     let list = |key: &str, default: &str| {
         let items = get(key).unwrap_or(default).split(',').map(str::trim);
         items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
     };
     TlsConfig {
-        key_store: KeyStoreConfig::of_keys(whole),
+        key_store: KeyStoreConfig::of_keys(text_or_empty),
         key: text("ssl.keystore.key"),
         key_password: text("ssl.key.password"),
-        trust_store: KeyStoreConfig::of_trust(whole),
+        trust_store: KeyStoreConfig::of_trust(text_or_empty),
         revocation_lists: list(REVOCATION_LISTS, ""),
         protocols: list("ssl.enabled.protocols", "TLSv1.2,TLSv1.3"),
         cipher_suites: list("ssl.cipher.suites", ""),
@@ -46,8 +46,8 @@ impl Layers {
                 |text| Value::parse(table::find(Scope::Broker, key).expect("a broker key"), text).ok();
             own.and_then(parse).or_else(|| self.value(key))
         };
-        let whole = |key: &str| value(key).map(|value| value.to_string());
-        let text = |key: &str| whole(key).filter(|text| !text.is_empty());
+        let text_or_empty = |key: &str| value(key).map(|value| value.to_string());
+        let text = |key: &str| text_or_empty(key).filter(|text| !text.is_empty());
         // An unresolved config provider placeholder is left as it is, so opening the key store will fail.
         let reveal = |text: String| self.secrets.reveal(&text).unwrap_or(&text).to_owned();
         let secret = |key: &str| text(key).map(reveal);
@@ -68,10 +68,10 @@ impl Layers {
             _ => ClientAuth::None,
         };
         self.static_config.jvm.apply(TlsConfig {
-            key_store: revealed(KeyStoreConfig::of_keys(whole)),
+            key_store: revealed(KeyStoreConfig::of_keys(text_or_empty)),
             key: secret("ssl.keystore.key"),
             key_password: secret("ssl.key.password"),
-            trust_store: revealed(KeyStoreConfig::of_trust(whole)),
+            trust_store: revealed(KeyStoreConfig::of_trust(text_or_empty)),
             revocation_lists: list(REVOCATION_LISTS),
             demands_revocation_lists: false,
             client_auth,

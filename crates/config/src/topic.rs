@@ -65,12 +65,12 @@ impl TopicValues<'_> {
         if !self.is_tiered() {
             return None;
         }
-        let copies = !self.get::<bool>("remote.log.copy.disable");
+        let uploads_enabled = !self.get::<bool>("remote.log.copy.disable");
         let resolve = |unit| {
             let retention = self.retention(unit);
             // With uploads disabled, new records exist only on local disk, so the total retention applies
             // there.
-            let local = if copies { retention.effective_local() } else { retention.total };
+            let local = if uploads_enabled { retention.effective_local() } else { retention.total };
             let local = local.max(-1);
             (local, if retention.copy_lag == -1 { local } else { retention.copy_lag })
         };
@@ -79,7 +79,7 @@ impl TopicValues<'_> {
         // If neither an age nor a size triggers the upload, Kafka never uploads the segment.
         let copy_lag_ms = if lag_ms < 0 && copy_lag_bytes < 0 { i64::MAX } else { lag_ms };
         Some(TopicTiering {
-            uploads_enabled: copies,
+            uploads_enabled,
             local_retention_ms,
             local_retention_bytes,
             copy_lag_ms,

@@ -42,11 +42,11 @@ pub(crate) fn is_unsupported(key: &Key, text: &str) -> bool {
 
 /// Returns a violation for each `Unsupported` key that is set to an unsupported value, with or without a
 /// listener prefix. The default is always accepted.
-pub(crate) fn rules(layers: &Layers) -> Vec<RuleViolation> {
-    layers.explicit_names().filter_map(|name| rule_of(layers, name)).collect()
+pub(crate) fn violations(layers: &Layers) -> Vec<RuleViolation> {
+    layers.explicit_names().filter_map(|name| violation_of(layers, name)).collect()
 }
 
-fn rule_of(layers: &Layers, name: &str) -> Option<RuleViolation> {
+fn violation_of(layers: &Layers, name: &str) -> Option<RuleViolation> {
     let key = table::find_broker(name).filter(|key| key.status == Status::Unsupported)?;
     let text = layers.explicit_text(name)?.trim();
     if !is_unsupported(key, text) {
@@ -86,7 +86,7 @@ pub fn inherited_refusals<'a>(
 ) -> Vec<String> {
     let is_dynamic = |name: &&str| layers.broker.contains_key(*name) || layers.cluster.contains_key(*name);
     let of_broker = layers.explicit_names().filter(is_dynamic).filter_map(|name| {
-        let rule = rule_of(layers, name)?;
+        let rule = violation_of(layers, name)?;
         let problem = rule.problem.trim_end_matches('.');
         Some(format!("The dynamic value of {name} is refused: {problem}. Delete it while still on Kafka"))
     });

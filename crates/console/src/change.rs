@@ -62,28 +62,28 @@ impl Notices {
 }
 
 impl Change {
-    /// Shows the form, or runs `make` if the user has submitted and confirmed it.
+    /// Shows the form, or runs `apply` if the user has submitted and confirmed it.
     pub(crate) async fn show_or_apply(
         self,
         request: &Request,
-        make: impl Future<Output = Result<()>>,
+        apply: impl Future<Output = Result<()>>,
     ) -> Result<Reply> {
         let done = self.success_message.clone();
-        self.show_or_apply_with_message(request, make.map(|made| made.map(|()| done))).await
+        self.show_or_apply_with_message(request, apply.map(|made| made.map(|()| done))).await
     }
 
-    /// Same as [`show_or_apply`](Self::show_or_apply), but `make` returns the text for `success_message`.
+    /// Same as [`show_or_apply`](Self::show_or_apply), but `apply` returns the text for `success_message`.
     pub(crate) async fn show_or_apply_with_message(
         self,
         request: &Request,
-        make: impl Future<Output = Result<String>>,
+        apply: impl Future<Output = Result<String>>,
     ) -> Result<Reply> {
-        self.decide(request, make.boxed_local()).await
+        self.handle(request, apply.boxed_local()).await
     }
 
     /// Handles each step of a change: a GET shows the form, a POST with `preview` returns only the effects,
     /// and any other POST applies the change if it is confirmed. After an error, the form is shown again.
-    async fn decide(self, request: &Request, make: LocalBoxFuture<'_, Result<String>>) -> Result<Reply> {
+    async fn handle(self, request: &Request, apply: LocalBoxFuture<'_, Result<String>>) -> Result<Reply> {
         if !request.may_change() {
             let text = "This console is read-only. Use the tools, or set ottla.console.mode=on.".into();
             return Err(PageError { status: StatusCode::FORBIDDEN, text });
@@ -96,12 +96,12 @@ impl Change {
         }
         // An HTML input cannot contain control characters, so they are ignored in the name.
         let is_confirmed = |name: &String| name.replace(char::is_control, "") == request.text("confirm");
-        let asked = if self.is_harmless { None } else { self.confirm.as_ref() };
-        let outcome = match asked.is_none_or(is_confirmed) {
-            true => make.await.inspect_err(|error| {
+        let required_name = if self.is_harmless { None } else { self.confirm.as_ref() };
+        let outcome = match required_name.is_none_or(is_confirmed) {
+            true => apply.await.inspect_err(|error| {
                 // A destructive change is audited even if it fails, because some brokers may already have
                 // applied it.
-                if asked.is_some() {
+                if required_name.is_some() {
                     audit_failure(request, &self.title, error);
                 }
             }),
@@ -151,13 +151,13 @@ impl Change {
     /// Counts and audits an applied change, stores its notice, and redirects to the page that shows the
     /// notice.
     fn finish(self, request: &Request) -> Reply {
-        request.shared.parts.counts.changes.add(1);
+        request.shared.dependencies.counts.changes.add(1);
         audit(request, "console_change", "Changed in the console", &self.success_message);
         let notice = html! {
             p { (self.success_message) }
             @if self.command.len() <= MAX_COMMAND { (html::command("Equivalent command", &self.command)) }
         };
-        let id = format!("{:x}", (request.shared.parts.random)());
+        let id = format!("{:x}", (request.shared.dependencies.random)());
         let mut notices = request.shared.notices.lock();
         notices.0.truncate(MAX_NOTICES - 1);
         notices.0.push_front((id.clone(), request.user.clone(), html::alert(Tone::Good, &notice)));

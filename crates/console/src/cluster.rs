@@ -44,59 +44,59 @@ impl<T> BrokerResponses<T> {
 
 impl BrokerResponses<Report> {
     /// True if the user lacks the permission for a section of the report.
-    pub(crate) fn denies(&self, part: i32) -> bool {
-        self.all().any(|report| report.denied & part != 0)
+    pub(crate) fn denies(&self, section: i32) -> bool {
+        self.all().any(|report| report.denied & section != 0)
     }
 }
 
 /// Sends a request once to each unfenced broker. If `read` returns `None` for a response, that broker counts
 /// as missing.
-pub(crate) async fn ask_all<R: Request<Response: ottla_codec::ErrorCodes>, T>(
+pub(crate) async fn query_all_brokers<R: Request<Response: ottla_codec::ErrorCodes>, T>(
     client: &Client,
     request: impl Fn(i16) -> R + Sync,
     read: impl Fn(R::Response) -> Option<T>,
 ) -> Result<BrokerResponses<T>> {
     let mut nodes = client.cluster_with_fenced().await?.nodes;
     nodes.shared_sort_by_key(|node| node.id);
-    let asked = nodes.iter().filter(|node| !node.fenced).map(async |node| {
-        let answer = client
+    let calls = nodes.iter().filter(|node| !node.fenced).map(async |node| {
+        let response = client
             .once("console", Destination::Node(node.id), ottla_balancer_manager::CALL_TIMEOUT, &request)
             .await;
-        Some((node.id, read(answer.ok()?.1)?))
+        Some((node.id, read(response.ok()?.1)?))
     });
-    let by_node = join_all(asked).await.into_iter().flatten().collect_tree();
+    let by_node = join_all(calls).await.into_iter().flatten().collect_tree();
     Ok(BrokerResponses { nodes, by_node })
 }
 
 /// Returns the selected report sections from all brokers. A [`Report`] is a broker's response to Ottla's own
-/// OttlaReport request. `parts` is a bit mask of [`ottla_report::section`] values, and `name` restricts the
-/// sections to one topic or group.
+/// OttlaReport request. `sections` is a bit mask of [`ottla_report::section`] values, and `name` restricts
+/// the sections to one topic or group.
 pub(crate) async fn reports(
     client: &Client,
-    parts: i32,
+    sections: i32,
     name: Option<&str>,
 ) -> Result<BrokerResponses<Report>> {
-    ask_all(
+    query_all_brokers(
         client,
-        |_| OttlaReportRequest { parts, name: name.map(text), ..Default::default() },
-        |answer| parse(&answer),
+        |_| OttlaReportRequest { parts: sections, name: name.map(text), ..Default::default() },
+        |response| parse(&response),
     )
     .await
 }
 
 /// Returns the selected report sections from any one broker.
-pub(crate) async fn any_report(client: &Client, parts: i32) -> Result<Report> {
-    let request = |_| OttlaReportRequest { parts, ..Default::default() };
-    let report = client.call("report", Destination::Any, request, |_, answer| {
-        Error::check(answer.error_code, None).map(|()| parse(&answer))
+pub(crate) async fn any_report(client: &Client, sections: i32) -> Result<Report> {
+    let request = |_| OttlaReportRequest { parts: sections, ..Default::default() };
+    let report = client.call("report", Destination::Any, request, |_, response| {
+        Error::check(response.error_code, None).map(|()| parse(&response))
     });
     report.await?.ok_or_else(|| {
         PageError::invalid("A broker has sent a malformed report. Check that all nodes run the same version.")
     })
 }
 
-fn parse(answer: &OttlaReportResponse) -> Option<Report> {
-    serde_json::from_slice(&answer.report).ok()
+fn parse(response: &OttlaReportResponse) -> Option<Report> {
+    serde_json::from_slice(&response.report).ok()
 }
 
 /// Returns one topic.

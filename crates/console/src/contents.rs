@@ -38,19 +38,19 @@ impl OffsetRanges {
         Self { ranges: self.ranges.iter().filter_map(older).collect_tree(), leaders: self.leaders.clone() }
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_complete(&self) -> bool {
         self.ranges.len() == self.leaders.len()
     }
 
     /// True if it is certain that no partition ever had a record.
     pub(crate) fn is_unused(&self) -> bool {
-        self.is_whole() && self.ranges.values().all(|range| range.end == 0)
+        self.is_complete() && self.ranges.values().all(|range| range.end == 0)
     }
 
     /// Returns the number of records, such as `1,200` or `at least 600`.
     pub(crate) fn number(&self) -> String {
         let sum = self.ranges.values().fold(0_u64, |sum, it| sum.saturating_add(it.end.abs_diff(it.start)));
-        format!("{}{}", if self.is_whole() { "" } else { "at least " }, html::number(sum))
+        format!("{}{}", if self.is_complete() { "" } else { "at least " }, html::number(sum))
     }
 
     /// Same as [`number`](Self::number), but with the noun.
@@ -61,20 +61,24 @@ impl OffsetRanges {
 }
 
 /// Returns the groups that have a position in a topic, each with its lag there.
-pub(crate) fn readers<'a>(reports: &'a BrokerResponses<Report>, topic: &str) -> BTreeMap<&'a str, i64> {
+pub(crate) fn group_lags<'a>(reports: &'a BrokerResponses<Report>, topic: &str) -> BTreeMap<&'a str, i64> {
     let mut lags = BTreeMap::new();
     for group in reports.all().flat_map(|report| &report.groups) {
         let of_topic = group.topics.iter().filter(|(name, _)| name == topic);
         lags.extend(of_topic.map(|(_, lag)| (group.id.as_str(), *lag)));
     }
-    for queue in reports.all().flat_map(|report| &report.queues).filter(|queue| queue.topic == topic) {
-        *lags.entry(queue.group.as_str()).or_default() += queue.lag;
+    for share_partition in reports
+        .all()
+        .flat_map(|report| &report.queues)
+        .filter(|share_partition| share_partition.topic == topic)
+    {
+        *lags.entry(share_partition.group.as_str()).or_default() += share_partition.lag;
     }
     lags
 }
 
-/// Returns a warning if the [`readers`] of a topic may be incomplete.
-pub(crate) fn unknown_readers(reports: &BrokerResponses<Report>, topic: &str) -> Markup {
+/// Returns a warning if the [`group_lags`] of a topic may be incomplete.
+pub(crate) fn unknown_groups_warning(reports: &BrokerResponses<Report>, topic: &str) -> Markup {
     let lacks = |report: &Report| {
         report.lacks_groups || report.queues.iter().any(|it| it.topic == topic && it.load_error.is_some())
     };

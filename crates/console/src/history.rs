@@ -31,14 +31,15 @@ impl History {
     }
 
     /// Returns for each sample time whether it is complete: every broker that was running then has a sample
-    /// for which `counts` is true.
-    pub(crate) fn coverage(&self, now: u32, counts: fn(&LoadSample) -> bool) -> BTreeMap<u32, bool> {
-        let is_whole = |samples: &BTreeMap<NodeId, LoadSample>| {
-            samples.values().all(|sample| counts(sample) && sample.brokers <= samples.len())
+    /// for which `is_usable` is true.
+    pub(crate) fn coverage(&self, now: u32, is_usable: fn(&LoadSample) -> bool) -> BTreeMap<u32, bool> {
+        let is_complete = |samples: &BTreeMap<NodeId, LoadSample>| {
+            samples.values().all(|sample| is_usable(sample) && sample.brokers <= samples.len())
         };
-        let all = self.0.iter().map(|(time, samples)| (*time, is_whole(samples)));
+        let all = self.0.iter().map(|(time, samples)| (*time, is_complete(samples)));
         // Some brokers may still be taking the newest sample.
-        all.filter(|(time, is_whole)| *is_whole || now.saturating_sub(*time) >= SAMPLE_SECONDS).collect_tree()
+        all.filter(|(time, is_complete)| *is_complete || now.saturating_sub(*time) >= SAMPLE_SECONDS)
+            .collect_tree()
     }
 }
 

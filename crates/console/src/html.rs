@@ -55,8 +55,8 @@ pub(crate) fn document(request: &Request, title: &str, body: &Markup) -> Markup 
     let is_current = |path: &str| request.path == path || (path != "/" && request.path.starts_with(path));
     let name = request.user.as_ref().filter(|user| **user != Principal::anonymous()).map(Principal::name);
     let exists = |section: &&(&str, &str)| match section.0 {
-        "/schemas" => registry::exists(&request.shared.parts),
-        "/mirrors" => !Mirror::names(&request.shared.parts.image.get()).is_empty(),
+        "/schemas" => registry::exists(&request.shared.dependencies),
+        "/mirrors" => !Mirror::names(&request.shared.dependencies.image.get()).is_empty(),
         _ => true,
     };
     let notice = request.shared.notices.lock().of(request);
@@ -217,8 +217,8 @@ pub(crate) fn filter(request: &Request, label: &str, kept: &[&str], more: &Marku
 
 /// Returns a case-insensitive predicate for the search text in the parameter `q`.
 pub(crate) fn matcher(request: &Request) -> impl Fn(&str) -> bool + use<> {
-    let wanted = request.text("q").trim().to_lowercase();
-    move |name| wanted.is_empty() || name.to_lowercase().contains(&wanted)
+    let search_text = request.text("q").trim().to_lowercase();
+    move |name| search_text.is_empty() || name.to_lowercase().contains(&search_text)
 }
 
 /// Returns an input with its label and help.
@@ -258,9 +258,9 @@ pub(crate) fn check_box_with(label: &str, name: &str, is_checked: bool) -> Marku
 }
 
 /// Returns a progress bar for a fraction between 0 and 1.
-pub(crate) fn bar(share: f64, label: &str) -> Markup {
-    let share = if share.is_finite() { share.clamp(0.0, 1.0) } else { 0.0 };
-    html! { progress value=(format!("{share:.3}")) aria-label=(label) {} }
+pub(crate) fn bar(fraction: f64, label: &str) -> Markup {
+    let fraction = if fraction.is_finite() { fraction.clamp(0.0, 1.0) } else { 0.0 };
+    html! { progress value=(format!("{fraction:.3}")) aria-label=(label) {} }
 }
 
 pub(crate) fn topic_link(name: &str) -> Markup {

@@ -56,8 +56,8 @@ use tracing::{info, warn};
 
 /// Returns the settings of the console's listener.
 pub fn site(config: &BrokerConfig) -> Site {
-    let ConsoleConfig { host_names, has_tls, login_listener, .. } = config.console.clone();
-    Site { name: "console", host_names, has_tls, login_listener }
+    let ConsoleConfig { host_names, has_tls, authentication_listener, .. } = config.console.clone();
+    Site { name: "console", host_names, has_tls, login_listener: authentication_listener }
 }
 
 /// The components of a node that the console depends on.
@@ -83,7 +83,7 @@ pub struct ConsoleDependencies {
     /// TLS settings of the console. `None` for plain HTTP.
     pub tls: Option<Arc<Tls>>,
     /// Checks host names and logins.
-    pub gate: Arc<SiteAuthenticator>,
+    pub authenticator: Arc<SiteAuthenticator>,
     /// The console's counters, which the metrics page exports.
     pub counts: Arc<ConsoleCounts>,
     /// The node's metrics, to which the console reports its memory usage.
@@ -100,12 +100,12 @@ pub struct ConsoleDependencies {
 pub struct Console {
     _server: Task,
     /// Dropping this sender signals the shutdown to [`ConsoleState::run`].
-    _runs: watch::Sender<()>,
+    _shutdown: watch::Sender<()>,
 }
 
 /// The state that all requests share.
 struct ConsoleState {
-    parts: ConsoleDependencies,
+    dependencies: ConsoleDependencies,
     /// Name of the session's cookie. The name includes the port, because browsers share cookies among ports.
     cookie: String,
     /// The prefix of all paths. Page handlers see paths without it.
@@ -117,11 +117,11 @@ struct ConsoleState {
     history: Mutex<history::History>,
     job: Mutex<Option<pages::balance::BalanceJob>>,
     /// Limits the number of pages that are rendered at a time.
-    pages: Arc<Semaphore>,
+    page_slots: Arc<Semaphore>,
     /// Allows one search of records at a time.
-    searches: Semaphore,
+    search_slot: Semaphore,
     /// Serializes the runs that resend or discard dead letters.
-    resends: tokio::sync::Mutex<()>,
+    resend_lock: tokio::sync::Mutex<()>,
     memory: memory::Memory,
     schemas: Mutex<registry::Cache>,
     large_pages: server::LargePages,
@@ -131,8 +131,8 @@ struct ConsoleState {
 
 impl Console {
     /// Starts serving. If the address cannot be bound, it only logs a warning and returns `None`.
-    pub async fn start(parts: ConsoleDependencies) -> Option<Self> {
-        let config = parts.configs.borrow().console.clone();
+    pub async fn start(dependencies: ConsoleDependencies) -> Option<Self> {
+        let config = dependencies.configs.borrow().console.clone();
         let address = config.address.unwrap_or_default();
         let bound = TcpListener::bind(&address).await.and_then(|it| Ok((it.local_addr()?, it)));
         let (local, listener) = bound
@@ -140,21 +140,24 @@ impl Console {
                 warn!("The console is off: cannot listen on ottla.console.address={address}: {why}")
             })
             .ok()?;
-        let tls = parts.tls.clone();
+        let tls = dependencies.tls.clone();
         let (sender, shutdown) = watch::channel(());
-        let shown = if local.ip().is_unspecified() {
+        let display_address = if local.ip().is_unspecified() {
             format!("localhost:{}", local.port())
         } else {
             local.to_string()
         };
         let prefix = config.path_prefix;
-        info!("The console is at {}://{shown}{prefix}", if tls.is_some() { "https" } else { "http" });
-        let bytes = parts.configs.borrow().memory.of(MemoryPool::Console);
+        info!(
+            "The console is at {}://{display_address}{prefix}",
+            if tls.is_some() { "https" } else { "http" }
+        );
+        let bytes = dependencies.configs.borrow().memory.of(MemoryPool::Console);
         let mut memory = memory::Memory::new(bytes);
-        let for_schemas = if registry::exists(&parts) { bytes / 16 } else { 0 };
+        let for_schemas = if registry::exists(&dependencies) { bytes / 16 } else { 0 };
         memory.page_limit -= for_schemas;
         let shared = Arc::new(ConsoleState {
-            parts,
+            dependencies,
             cookie: format!("ottla-{}", local.port()),
             prefix,
             hash_key: RandomState::new(),
@@ -162,29 +165,29 @@ impl Console {
             notices: Mutex::default(),
             history: Mutex::default(),
             job: Mutex::default(),
-            pages: Semaphore::new(server::MAX_PAGES).into(),
-            searches: Semaphore::new(1),
-            resends: Default::default(),
+            page_slots: Semaphore::new(server::MAX_PAGES).into(),
+            search_slot: Semaphore::new(1),
+            resend_lock: Default::default(),
             memory,
             schemas: Mutex::new(registry::Cache::new(for_schemas)),
             large_pages: Default::default(),
             record_thread: TaskThread::new("console-records"),
             shutdown,
         });
-        shared.parts.metrics.memory.add(MemoryPool::Console.name(), &shared, ConsoleState::used_bytes);
-        report_authentication(&shared.parts, local);
-        let gate = shared.parts.gate.clone();
-        let counts = shared.parts.counts.clone();
+        shared.dependencies.metrics.memory.add(MemoryPool::Console.name(), &shared, ConsoleState::used_bytes);
+        report_authentication(&shared.dependencies, local);
+        let authenticator = shared.dependencies.authenticator.clone();
+        let counts = shared.dependencies.counts.clone();
         let on_refusal = Arc::new(move || counts.refused.add(1));
-        let server = ottla_http::start_site(gate, listener, tls, server::routes(shared), on_refusal);
-        Some(Self { _server: server, _runs: sender })
+        let server = ottla_http::start_site(authenticator, listener, tls, server::routes(shared), on_refusal);
+        Some(Self { _server: server, _shutdown: sender })
     }
 }
 
 /// Logs login settings that may surprise the operator.
-fn report_authentication(parts: &ConsoleDependencies, local: SocketAddr) {
-    let named = parts.configs.borrow().console.login_listener.clone();
-    match (parts.gate.auth_methods().as_deref(), named) {
+fn report_authentication(dependencies: &ConsoleDependencies, local: SocketAddr) {
+    let named = dependencies.configs.borrow().console.authentication_listener.clone();
+    match (dependencies.authenticator.auth_methods().as_deref(), named) {
         (Err(why), Some(_)) => warn!("No user can log in to the console. {why}"),
         // Not a warning, because the console is on by default and the operator may not intend to use it.
         (Err(why), None) => info!("No user can log in to the console. {why}"),
@@ -194,7 +197,9 @@ fn report_authentication(parts: &ConsoleDependencies, local: SocketAddr) {
                  requires none"
             );
         }
-        (Ok([AuthMethod::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
+        (Ok([AuthMethod::Password { .. }, ..]), _)
+            if !local.ip().is_loopback() && dependencies.tls.is_none() =>
+        {
             warn!("Passwords reach the console without encryption. Set ottla.console.ssl.enable=true");
         }
         _ => {}
@@ -203,7 +208,7 @@ fn report_authentication(parts: &ConsoleDependencies, local: SocketAddr) {
 
 impl ConsoleState {
     fn config(&self) -> Arc<BrokerConfig> {
-        self.parts.configs.borrow().clone()
+        self.dependencies.configs.borrow().clone()
     }
 
     fn used_bytes(&self) -> usize {
@@ -213,9 +218,9 @@ impl ConsoleState {
     /// Blocks on `work`, so it must not be called on a runtime worker. Returns `None` if the console shuts
     /// down first.
     fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let mut runs = self.shutdown.clone();
+        let mut shutdown = self.shutdown.clone();
         Handle::current().block_on(async {
-            tokio::select! { biased; _ = runs.changed() => None, done = work => Some(done) }
+            tokio::select! { biased; _ = shutdown.changed() => None, done = work => Some(done) }
         })
     }
 }

@@ -35,7 +35,7 @@ use tokio::{
 /// fit in any budget.
 const MIN_RECORD_LIMIT: usize = 1280 << 10;
 /// Size of the chunks in which a page is passed to its connection. A shorter page is passed in one piece.
-const PIECE: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 /// How long a browser may go without reading before its page can be dropped to free memory for another one.
 const GRACE: Duration = Duration::from_secs(3);
 
@@ -43,7 +43,7 @@ const GRACE: Duration = Duration::from_secs(3);
 struct UnsentPage {
     bytes: Vec<u8>,
     last_read: Instant,
-    _share: Reservation,
+    _reservation: Reservation,
 }
 
 /// The limits and the current usage of the console's memory pool.
@@ -57,9 +57,9 @@ pub(crate) struct Memory {
     /// Maximum total bytes of reservations, which include those of unsent pages.
     pub page_limit: usize,
     /// Total bytes by which all [`ResponseBudget`]s exceed their reservations.
-    pub intakes: Arc<AtomicUsize>,
+    pub unreserved_response_bytes: Arc<AtomicUsize>,
     /// Total bytes of all reservations. Pages that need memory wait for it to change.
-    pages: watch::Sender<usize>,
+    reserved_bytes: watch::Sender<usize>,
     /// Serves reservations in order, so that small pages cannot starve a large one.
     reservation_queue: tokio::sync::Mutex<()>,
     /// The pages that are being sent. An entry becomes `None` when its page is dropped to free memory.
@@ -87,8 +87,8 @@ impl Memory {
             fetches: Semaphore::new(fetch_limit).into(),
             fetch_limit,
             page_limit: bytes / 16 * 6,
-            pages: watch::Sender::new(0),
-            intakes: Arc::default(),
+            reserved_bytes: watch::Sender::new(0),
+            unreserved_response_bytes: Arc::default(),
             reservation_queue: Default::default(),
             unsent: Mutex::default(),
         }
@@ -102,21 +102,21 @@ impl Memory {
     /// Returns the bytes of fetched batches and of pages.
     pub(crate) fn used(&self) -> usize {
         let fetched = self.fetch_limit - self.fetches.available_permits();
-        fetched + *self.pages.borrow() + self.intakes.load(Ordering::Relaxed)
+        fetched + *self.reserved_bytes.borrow() + self.unreserved_response_bytes.load(Ordering::Relaxed)
     }
 
     /// Waits until `bytes` can be reserved. A very large page reserves the whole limit and therefore runs
     /// alone. The caller must not hold another reservation.
     pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
         let bytes = bytes.min(self.page_limit);
-        let _turn = self.reservation_queue.lock().await;
+        let _queue_guard = self.reservation_queue.lock().await;
         self.make_room(bytes).await;
         self.take(bytes)
     }
 
     /// Waits until `bytes` are free, dropping the pages of stalled browsers if necessary.
     pub(crate) async fn make_room(&self, bytes: usize) {
-        let mut used = self.pages.subscribe();
+        let mut used = self.reserved_bytes.subscribe();
         while *used.borrow_and_update() + bytes > self.page_limit {
             if !self.drop_stalled() {
                 let _ = timeout(GRACE / 8, used.changed()).await;
@@ -133,31 +133,31 @@ impl Memory {
 
     /// Reserves `bytes` at once, even if that exceeds the limit.
     fn take(&self, bytes: usize) -> Reservation {
-        self.pages.send_modify(|used| *used += bytes);
-        Reservation { bytes, used: self.pages.clone() }
+        self.reserved_bytes.send_modify(|used| *used += bytes);
+        Reservation { bytes, used: self.reserved_bytes.clone() }
     }
 
     /// Returns the HTTP body for a rendered page, whose memory stays accounted for until it is sent.
     pub(crate) fn body(&self, mut page: Vec<u8>) -> Body {
         page.shrink_to_fit();
         let length = page.len();
-        if length <= PIECE {
+        if length <= CHUNK_BYTES {
             return page.into();
         }
-        let page = UnsentPage { bytes: page, last_read: Instant::now(), _share: self.take(length) };
+        let page = UnsentPage { bytes: page, last_read: Instant::now(), _reservation: self.take(length) };
         let page = Arc::new(Mutex::new(Some(page)));
         let mut unsent = self.unsent.lock();
         unsent.retain(|page| page.strong_count() > 0);
         unsent.push(Arc::downgrade(&page));
         // The chunks are copies, because a slice in the connection's queue would keep the whole page alive.
-        let pieces = (0..length).step_by(PIECE).map(move |at| match &mut *page.lock() {
+        let chunks = (0..length).step_by(CHUNK_BYTES).map(move |at| match &mut *page.lock() {
             Some(page) => {
                 page.last_read = Instant::now();
-                Ok(Bytes::copy_from_slice(&page.bytes[at..length.min(at + PIECE)]))
+                Ok(Bytes::copy_from_slice(&page.bytes[at..length.min(at + CHUNK_BYTES)]))
             }
             None => Err(io::Error::other("the client reads too slowly, and other pages need the memory")),
         });
-        Body::from_stream(futures::stream::iter(pieces))
+        Body::from_stream(futures::stream::iter(chunks))
     }
 }
 

@@ -67,7 +67,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the offsets that were not taken yet.
-    pub(crate) fn left(&self) -> Range<i64> {
+    pub(crate) fn remaining_offsets(&self) -> Range<i64> {
         match (self.next(), self.is_backward) {
             (None, _) => self.unread.clone(),
             (Some(next), true) => self.unread.start..next.offset + 1,
@@ -83,8 +83,8 @@ impl<'a> Reader<'a> {
         self.rows.is_empty() && !self.unread.is_empty() && self.error.is_none()
     }
 
-    /// Reads the next window, and buffers at most `kept` matching records.
-    async fn read(&mut self, wanted: &RecordFilter, kept: usize) {
+    /// Reads the next window, and buffers at most `max_rows` matching records.
+    async fn read(&mut self, filter: &RecordFilter, max_rows: usize) {
         let Range { start, end } = self.unread;
         let window = match self.is_backward {
             true => start.max(end.saturating_sub(self.window))..end,
@@ -101,12 +101,12 @@ impl<'a> Reader<'a> {
             let texts = DecodedRecord::of(decoder, record);
             bytes += item.bytes + texts.bytes;
             // A record that is too large to read is listed anyway, because it might match.
-            if record.is_none_or(|record| wanted.matches(&record, &texts)) {
-                has_dropped |= rows.len() == kept && rows.pop_front().is_some();
+            if record.is_none_or(|record| filter.matches(&record, &texts)) {
+                has_dropped |= rows.len() == max_rows && rows.pop_front().is_some();
                 let content = record.map(|record| texts.previews(&record));
                 rows.push_back(Row { partition, offset, timestamp, content, outcome });
             }
-            bytes < MAX_WINDOW_BYTES && (is_backward || rows.len() < kept)
+            bytes < MAX_WINDOW_BYTES && (is_backward || rows.len() < max_rows)
         };
         let reached = match self.source.each(window.clone(), &mut each).await {
             Ok(reached) => reached,
@@ -129,18 +129,22 @@ impl<'a> Reader<'a> {
 }
 
 /// Takes one page of records from all partitions, in the order of their timestamps.
-pub(crate) async fn browse(request: &Request, readers: &mut [Reader<'_>], wanted: &RecordFilter) -> Vec<Row> {
-    let clock = &request.shared.parts.clock;
+pub(crate) async fn browse(request: &Request, readers: &mut [Reader<'_>], filter: &RecordFilter) -> Vec<Row> {
+    let clock = &request.shared.dependencies.clock;
     let end = clock.ticks().plus(PAGE_MS);
-    let share = if wanted.is_all() { (ROWS / readers.len().max(1) + 2) as i64 } else { FIRST_SEARCH_WINDOW };
-    let kept = (MAX_HELD_ROWS / readers.len().max(1)).clamp(1, ROWS);
-    readers.iter_mut().for_each(|reader| reader.window = share);
+    let first_window = if filter.matches_everything() {
+        (ROWS / readers.len().max(1) + 2) as i64
+    } else {
+        FIRST_SEARCH_WINDOW
+    };
+    let max_rows = (MAX_HELD_ROWS / readers.len().max(1)).clamp(1, ROWS);
+    readers.iter_mut().for_each(|reader| reader.window = first_window);
     let mut rows = Vec::new();
     while rows.len() < ROWS {
         // The merge can only pick the next record once every partition has a buffered one.
         while readers.iter().any(Reader::needs_read) && clock.ticks() < end {
             let waiting = readers.iter_mut().filter(|reader| reader.needs_read()).take(AT_ONCE);
-            stream::iter(waiting).for_each_concurrent(None, |reader| reader.read(wanted, kept)).await;
+            stream::iter(waiting).for_each_concurrent(None, |reader| reader.read(filter, max_rows)).await;
         }
         let order = |reader: &&mut Reader<'_>| {
             reader.next().map(|row| match row.timestamp {
@@ -161,10 +165,11 @@ pub(crate) async fn browse(request: &Request, readers: &mut [Reader<'_>], wanted
 }
 
 /// Waits until no other search runs, so that searches leave time for other pages.
-async fn search_turn(request: &Request) -> Result<tokio::sync::SemaphorePermit<'_>> {
-    let turn = tokio::time::timeout(std::time::Duration::from_secs(3), request.shared.searches.acquire());
-    let turn = turn.await.ok().and_then(Result::ok);
-    turn.ok_or_else(|| PageError::busy("Too many searches are running. Try again in a moment."))
+async fn acquire_search_permit(request: &Request) -> Result<tokio::sync::SemaphorePermit<'_>> {
+    let permit =
+        tokio::time::timeout(std::time::Duration::from_secs(3), request.shared.search_slot.acquire());
+    let permit = permit.await.ok().and_then(Result::ok);
+    permit.ok_or_else(|| PageError::busy("Too many searches are running. Try again in a moment."))
 }
 
 /// Runs one step of a search, which ends after a page of matches or after [`STEP_MS`]. The partitions are
@@ -172,23 +177,23 @@ async fn search_turn(request: &Request) -> Result<tokio::sync::SemaphorePermit<'
 pub(crate) async fn search(
     request: &Request,
     readers: &mut [Reader<'_>],
-    wanted: &RecordFilter,
+    filter: &RecordFilter,
 ) -> Result<Vec<Row>> {
-    let _turn = search_turn(request).await?;
-    let clock = &request.shared.parts.clock;
+    let _permit = acquire_search_permit(request).await?;
+    let clock = &request.shared.dependencies.clock;
     let end = clock.ticks().plus(STEP_MS);
     let mut rows = Vec::new();
     readers.iter_mut().for_each(|reader| reader.window = FIRST_SEARCH_WINDOW);
     while rows.len() < ROWS && clock.ticks() < end {
-        let Some(turn) = readers.iter().position(Reader::needs_read) else { break };
-        let reader = &mut readers[turn];
+        let Some(index) = readers.iter().position(Reader::needs_read) else { break };
+        let reader = &mut readers[index];
         let before = reader.unread.clone();
         // Keep reading until there is progress, because the next step would start with a large window again.
         while reader.unread == before && reader.error.is_none() {
-            reader.read(wanted, ROWS).await;
+            reader.read(filter, ROWS).await;
         }
-        rows.extend(readers[turn].rows.drain(..));
-        readers.rotate_left(turn + 1);
+        rows.extend(readers[index].rows.drain(..));
+        readers.rotate_left(index + 1);
     }
     rows.shared_sort_by_key(|row| (row.timestamp, row.offset));
     if readers.first().is_some_and(|reader| reader.is_backward) {

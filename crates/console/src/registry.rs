@@ -41,8 +41,8 @@ pub(crate) const NO_REGISTRY: &str = "This console has no schema registry. Set \
     ottla.console.schema.registry.url, or use a broker with ottla.schema.registry.address.";
 
 /// True if the console has a registry.
-pub(crate) fn exists(parts: &ConsoleDependencies) -> bool {
-    parts.registry.is_some() || parts.configs.borrow().console.external_registry.is_some()
+pub(crate) fn exists(dependencies: &ConsoleDependencies) -> bool {
+    dependencies.registry.is_some() || dependencies.configs.borrow().console.external_registry.is_some()
 }
 
 enum Transport<'a> {
@@ -62,15 +62,15 @@ impl<'a> Registry<'a> {
     /// Returns `None` if the console has no registry. An external registry takes precedence over the node's
     /// own.
     pub(crate) fn of(request: &'a Request) -> Option<Self> {
-        let parts = &request.shared.parts;
+        let dependencies = &request.shared.dependencies;
         let transport = match &request.shared.config().console.external_registry {
             Some(config) => Transport::External(Box::new(ExternalClient::new(config.clone()))),
-            None => Transport::Own(parts.registry.as_ref()?),
+            None => Transport::Own(dependencies.registry.as_ref()?),
         };
         let user = User {
             principal: request.user.clone().unwrap_or_else(Principal::anonymous),
             address: request.remote.address.ip().to_canonical(),
-            authorizer: parts.authorizer.as_ref().map(|cell| cell.load_full()),
+            authorizer: dependencies.authorizer.as_ref().map(|cell| cell.load_full()),
         };
         Some(Self { request, transport, user, time_left: PAGE_TIMEOUT.into() })
     }
@@ -82,8 +82,8 @@ impl<'a> Registry<'a> {
 
     /// Returns the registry's base URL, for use in a shell command.
     pub(crate) fn url(&self) -> String {
-        if let Transport::External(outside) = &self.transport {
-            return outside.url();
+        if let Transport::External(external) = &self.transport {
+            return external.url();
         }
         let SchemaRegistryConfig { address, has_tls, .. } = &self.request.shared.config().schema_registry;
         let address = address.as_deref().unwrap_or_default().replace("0.0.0.0:", "localhost:");
@@ -100,18 +100,18 @@ impl<'a> Registry<'a> {
     }
 
     /// Sends a GET, or a POST if there is a `body`. Returns the body of a successful response.
-    async fn ask(&self, path: &str, body: Option<String>) -> Result<Vec<u8>> {
+    async fn send(&self, path: &str, body: Option<String>) -> Result<Vec<u8>> {
         let is_get = body.is_none();
         let time_limit = if is_get { GET_TIMEOUT.min(self.time_left.get()) } else { POST_TIMEOUT };
         if time_limit.is_zero() {
             return Err(too_slow());
         }
         let start = Instant::now();
-        let answer = timeout(time_limit, self.exchange(path, body).boxed_local()).await;
+        let response = timeout(time_limit, self.exchange(path, body).boxed_local()).await;
         // A timeout uses up all the time of the page, so that it sends no further GETs.
-        let waited = if answer.is_ok() { start.elapsed() } else { PAGE_TIMEOUT };
+        let waited = if response.is_ok() { start.elapsed() } else { PAGE_TIMEOUT };
         self.time_left.set(self.time_left.get().saturating_sub(waited));
-        match answer.map_err(|_| too_slow())?? {
+        match response.map_err(|_| too_slow())?? {
             (_, body) if body.len() > self.max_bytes() => Err(too_large(self.max_bytes())),
             (200, body) => Ok(body),
             (status, body) => Err(self.refusal(status, &body)),
@@ -131,8 +131,8 @@ impl<'a> Registry<'a> {
             ));
         };
         // Hide the credentials, because a proxy's error message may echo the request's headers.
-        if let Transport::External(outside) = &self.transport
-            && let Some(login) = outside.encoded_user_info()
+        if let Transport::External(external) = &self.transport
+            && let Some(login) = external.encoded_user_info()
         {
             message = message.replace(&login, "[hidden]");
         }
@@ -145,17 +145,18 @@ impl<'a> Registry<'a> {
 
     async fn exchange(&self, path: &str, body: Option<String>) -> Result<(u16, Vec<u8>)> {
         match &self.transport {
-            Transport::External(outside) => outside.ask(path, body, self.max_bytes()).await,
+            Transport::External(external) => external.send(path, body, self.max_bytes()).await,
             Transport::Own(own) => {
                 let method = if body.is_some() { "POST" } else { "GET" };
-                let answer = own.ask(self.user.clone(), method, path, body.unwrap_or_default().into()).await;
-                Ok((answer.status, answer.body.into()))
+                let response =
+                    own.ask(self.user.clone(), method, path, body.unwrap_or_default().into()).await;
+                Ok((response.status, response.body.into()))
             }
         }
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        parse(&self.ask(path, None).await?)
+        parse(&self.send(path, None).await?)
     }
 }
 

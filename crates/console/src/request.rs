@@ -43,7 +43,7 @@ pub(crate) struct Request {
     pub path: String,
     pub query: Vec<(String, String)>,
     form: Arc<Vec<(String, String)>>,
-    intake: Arc<ResponseBudget>,
+    response_budget: Arc<ResponseBudget>,
     client: OnceLock<Arc<Client>>,
     fetcher: OnceLock<Arc<Client>>,
     /// A reference to this request, for passing it to another thread.
@@ -159,7 +159,7 @@ impl Request {
             path: path.into(),
             query: parse(query.as_bytes()),
             form: Arc::new(parse(form)),
-            intake: Arc::default(),
+            response_budget: Arc::default(),
             client: OnceLock::new(),
             fetcher: OnceLock::new(),
             this: Weak::new(),
@@ -168,8 +168,12 @@ impl Request {
     }
 
     /// Returns a copy of the request for one attempt to render its page.
-    pub(crate) fn begin(&self, connection: watch::Sender<()>, intake: Arc<ResponseBudget>) -> Arc<Self> {
-        Arc::new_cyclic(|this| Self { this: this.clone(), connection, intake, ..self.clone() })
+    pub(crate) fn begin(
+        &self,
+        connection: watch::Sender<()>,
+        response_budget: Arc<ResponseBudget>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self { this: this.clone(), connection, response_budget, ..self.clone() })
     }
 
     /// True if the connection has ended. Long loops must check it.
@@ -178,7 +182,7 @@ impl Request {
     }
 
     /// Waits until the connection has ended.
-    pub(crate) async fn abandoned(&self) {
+    pub(crate) async fn wait_until_abandoned(&self) {
         self.connection.closed().await;
     }
 
@@ -234,7 +238,7 @@ impl Request {
 
     /// Returns the wall time in milliseconds since 1970.
     pub(crate) fn now(&self) -> i64 {
-        self.shared.parts.clock.wall().0
+        self.shared.dependencies.clock.wall().0
     }
 
     pub(crate) fn may_change(&self) -> bool {
@@ -244,12 +248,12 @@ impl Request {
     /// Returns the client of this request. Its connections end with the request.
     pub(crate) fn client(&self) -> &Client {
         let timeout = if self.is_post { ottla_balancer_manager::CALL_TIMEOUT } else { QUERY_TIMEOUT };
-        self.client.get_or_init(|| self.counted(self.options_of_user(timeout)).into())
+        self.client.get_or_init(|| self.client_with_budget(self.options_of_user(timeout)).into())
     }
 
     /// Returns a client whose responses are charged to this page's [`ResponseBudget`].
-    fn counted(&self, mut options: ClientOptions) -> Client {
-        options.peers.response_check = Some(self.intake.clone());
+    fn client_with_budget(&self, mut options: ClientOptions) -> Client {
+        options.peers.response_check = Some(self.response_budget.clone());
         Client::new(options)
     }
 
@@ -278,24 +282,25 @@ impl Request {
     /// Returns a client with the node's own permissions. Its responses may only be used to reject an action
     /// of the user.
     pub(crate) fn client_of_node(&self) -> Client {
-        self.counted(self.options(QUERY_TIMEOUT, None))
+        self.client_with_budget(self.options(QUERY_TIMEOUT, None))
     }
 
     /// Returns the options for connecting to the brokers' inter-broker listener. With `user`, the connections
     /// act as that user, and otherwise as this node.
     fn options(&self, timeout: Duration, user: Option<OttlaActAsRequest>) -> ClientOptions {
-        let parts = &self.shared.parts;
+        let dependencies = &self.shared.dependencies;
         let own_id = self.shared.config().node_id;
-        let image = parts.image.get();
+        let image = dependencies.image.get();
         let mut brokers: Vec<_> = image.brokers.values().collect();
         brokers.shared_sort_by_key(|broker| (broker.id != own_id, broker.fenced));
         // Only use listeners with the security protocol that this node expects. A controller's configuration
         // may name a different one, and could otherwise send a password without TLS.
-        let own = self.shared.config().listeners.protocol(&parts.listener);
-        let own =
-            own.or_else(|| ottla_config::SecurityProtocol::parse(&parts.listener)).map_or(0, |it| it.id());
+        let own = self.shared.config().listeners.protocol(&dependencies.listener);
+        let own = own
+            .or_else(|| ottla_config::SecurityProtocol::parse(&dependencies.listener))
+            .map_or(0, |it| it.id());
         let listener =
-            |id| image.broker(id)?.listener(&parts.listener).filter(|at| at.security_protocol == own);
+            |id| image.broker(id)?.listener(&dependencies.listener).filter(|at| at.security_protocol == own);
         let address = |id| listener(id).map(|at| (at.host.clone(), at.port));
         // This node's own signing key comes first, because it stays valid as long as any job of this console
         // runs.
@@ -305,8 +310,8 @@ impl Request {
             client_id: "ottla-console".into(),
             request_timeout: timeout,
             user: user.map(|user| Arc::new(relay::sign(user, &image, &signers))),
-            address_override: address(own_id).zip(parts.own_socket).map(Arc::new),
-            ..parts.peers.clone()
+            address_override: address(own_id).zip(dependencies.own_socket).map(Arc::new),
+            ..dependencies.peers.clone()
         };
         let bootstrap = brokers.iter().filter_map(|broker| address(broker.id)).collect();
         ClientOptions { bootstrap, controllers: false, peers, timeout, notice: None }
@@ -314,11 +319,11 @@ impl Request {
 
     /// Returns a command of Ottla's tools, with the options that connect it to this cluster.
     pub(crate) fn command(&self, tool: &str, arguments: &[&str]) -> String {
-        let image = self.shared.parts.image.get();
+        let image = self.shared.dependencies.image.get();
         let broker = image.broker(self.shared.config().node_id).or_else(|| image.brokers.values().next());
         let listeners = broker.map_or(&[][..], |broker| &broker.listeners);
         // Prefer any listener to the inter-broker one.
-        let listener = listeners.iter().min_by_key(|at| *at.name == *self.shared.parts.listener);
+        let listener = listeners.iter().min_by_key(|at| *at.name == *self.shared.dependencies.listener);
         let address = listener.map(|at| html::address(&at.host, at.port)).unwrap_or_default();
         let mut words = vec!["ottla", tool, "--bootstrap-server", &address];
         if listener.is_some_and(|at| at.security_protocol != 0) {

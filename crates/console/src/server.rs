@@ -39,7 +39,7 @@ const LARGE_FORMS: [&str; 3] = ["/topics/write", "/schemas/try", "/schemas/regis
 const PAGE_BYTES: usize = 3 << 20;
 
 /// Lifetime in seconds of the cookie that identifies a browser that has logged in before.
-const MARK_SECONDS: u32 = 30 * 86_400;
+const PRIORITY_COOKIE_SECONDS: u32 = 30 * 86_400;
 /// Timeout for receiving a form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -111,7 +111,7 @@ const ASSETS: [(&str, &str, &str); 3] = [
 pub(crate) fn routes(shared: Arc<ConsoleState>) -> Router {
     let handler = |page: Page| {
         let shared = shared.clone();
-        move |http: HttpRequest| answer(shared, page, http).map(protected)
+        move |http: HttpRequest| handle(shared, page, http).map(with_security_headers)
     };
     let full = |path: &str| format!("{}{path}", shared.prefix);
     let mut routes = Router::new();
@@ -122,14 +122,15 @@ pub(crate) fn routes(shared: Arc<ConsoleState>) -> Router {
         routes = routes.route(&full(path), on(MethodFilter::GET.or(MethodFilter::POST), handler(*page)));
     }
     for (path, kind, text) in ASSETS {
-        let asset = async move || protected(([(header::CONTENT_TYPE, kind)], text).into_response());
+        let asset =
+            async move || with_security_headers(([(header::CONTENT_TYPE, kind)], text).into_response());
         routes = routes.route(&full(path), on(MethodFilter::GET, asset));
     }
     routes.fallback(handler(|_| async { Err(PageError::missing("This page does not exist.")) }.boxed_local()))
 }
 
 /// Adds the security headers to a response.
-fn protected(mut response: Response) -> Response {
+fn with_security_headers(mut response: Response) -> Response {
     for (name, value) in guard::HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
@@ -137,23 +138,24 @@ fn protected(mut response: Response) -> Response {
 }
 
 /// Handles one HTTP request: admits it, attempts a login if it is one, and runs its page.
-async fn answer(shared: Arc<ConsoleState>, page: Page, http: HttpRequest) -> Response {
+async fn handle(shared: Arc<ConsoleState>, page: Page, http: HttpRequest) -> Response {
     let refuse = |refusal: (StatusCode, &'static str)| {
-        shared.parts.counts.refused.add(1);
+        shared.dependencies.counts.refused.add(1);
         refusal.into_response()
     };
-    let mark = cookie(http.headers(), &mark_cookie(&shared)).unwrap_or_default().to_owned();
+    let priority_token =
+        cookie(http.headers(), &priority_cookie_name(&shared)).unwrap_or_default().to_owned();
     let (mut request, upload) = match admit(&shared, http).await {
         Ok(admitted) => admitted,
         Err(refusal) => return refuse(refusal),
     };
-    login::attempt(&mut request, &mark).await;
+    login::attempt(&mut request, &priority_token).await;
     scheduling::run(page, request, upload).await.unwrap_or_else(refuse)
 }
 
 /// Returns the name of the cookie with the browser's [priority
 /// token](ottla_http::SiteAuthenticator::priority_token).
-fn mark_cookie(shared: &ConsoleState) -> String {
+fn priority_cookie_name(shared: &ConsoleState) -> String {
     format!("{}-known", shared.cookie)
 }
 
@@ -237,16 +239,20 @@ async fn render(page: Page, request: &Request) -> Response {
         Reply::Redirect { to, session } => {
             let to = format!("{prefix}{to}");
             let mut response = (StatusCode::SEE_OTHER, [(header::LOCATION, to)]).into_response();
-            let secure = if request.shared.parts.tls.is_some() { "; Secure" } else { "" };
+            let secure = if request.shared.dependencies.tls.is_some() { "; Secure" } else { "" };
             // With `SameSite=Lax`, the browser sends the cookie for a link from another site, but not for a
             // form posted from there.
-            let rules = format!("Path={prefix}/; HttpOnly; SameSite=Lax{secure}");
-            let session = session.map(|id| format!("{}={id}; {rules}", request.shared.cookie));
-            let mark = matches!(request.login, Some(Ok(_))).then(|| {
-                let mark = request.shared.parts.gate.priority_token(request.text("user"));
-                format!("{}={mark}; Max-Age={MARK_SECONDS}; {rules}", mark_cookie(&request.shared))
+            let attributes = format!("Path={prefix}/; HttpOnly; SameSite=Lax{secure}");
+            let session = session.map(|id| format!("{}={id}; {attributes}", request.shared.cookie));
+            let priority_token = matches!(request.login, Some(Ok(_))).then(|| {
+                let priority_token =
+                    request.shared.dependencies.authenticator.priority_token(request.text("user"));
+                format!(
+                    "{}={priority_token}; Max-Age={PRIORITY_COOKIE_SECONDS}; {attributes}",
+                    priority_cookie_name(&request.shared)
+                )
             });
-            let cookies = session.into_iter().chain(mark).filter_map(|text| text.parse().ok());
+            let cookies = session.into_iter().chain(priority_token).filter_map(|text| text.parse().ok());
             response.headers_mut().extend(cookies.map(|value| (header::SET_COOKIE, value)));
             response
         }
@@ -264,7 +270,7 @@ fn with_hint(mut error: PageError, request: &Request) -> PageError {
         error.text += &format!(
             " If the brokers run, check this controller's access to their listener {}. Its config needs \
              their inter.broker.listener.name, with the TLS and SASL settings. Or use a broker's console.",
-            request.shared.parts.listener
+            request.shared.dependencies.listener
         );
     }
     error

@@ -27,8 +27,8 @@ pub(crate) struct Sessions {
 struct Session {
     id: String,
     login: Arc<Authenticated>,
-    ends: Millis,
-    used: Millis,
+    expires_at: Millis,
+    last_used: Millis,
 }
 
 impl Sessions {
@@ -40,15 +40,15 @@ impl Sessions {
         } else if self.open.len() >= MAX_SESSIONS {
             self.open.remove(0);
         }
-        let ends = now.plus(if lifetime_ms > 0 { lifetime_ms.min(LIFETIME_MS) } else { LIFETIME_MS });
-        self.open.push(Session { id, login: login.into(), ends, used: now });
+        let expires_at = now.plus(if lifetime_ms > 0 { lifetime_ms.min(LIFETIME_MS) } else { LIFETIME_MS });
+        self.open.push(Session { id, login: login.into(), expires_at, last_used: now });
     }
 
     /// Returns the login of a session, unless it has ended.
     fn login(&mut self, id: &str, now: Millis) -> Option<Arc<Authenticated>> {
-        self.open.retain(|session| now < session.ends.min(session.used.plus(IDLE_MS)));
+        self.open.retain(|session| now < session.expires_at.min(session.last_used.plus(IDLE_MS)));
         let session = self.open.iter_mut().find(|session| constant_time_eq(&session.id, id))?;
-        session.used = now;
+        session.last_used = now;
         Some(session.login.clone())
     }
 
@@ -65,10 +65,10 @@ pub(crate) fn constant_time_eq(one: &str, other: &str) -> bool {
 impl ConsoleState {
     /// Returns the user of a request. Ends the session if its credential has changed.
     pub(crate) fn user(&self, session: &str, remote: &RemoteClient) -> Option<Principal> {
-        let gate = &self.parts.gate;
-        let login = self.sessions.lock().login(session, self.parts.clock.ticks());
+        let authenticator = &self.dependencies.authenticator;
+        let login = self.sessions.lock().login(session, self.dependencies.clock.ticks());
         if let Some(login) = login {
-            if gate.is_current(&login, remote) {
+            if authenticator.is_current(&login, remote) {
                 return Some(login.user.clone());
             }
             self.sessions.lock().end(session);
@@ -77,7 +77,7 @@ impl ConsoleState {
                 login.user.as_str()
             );
         }
-        gate.user_without_password(remote)
+        authenticator.user_without_password(remote)
     }
 }
 

@@ -76,8 +76,10 @@ impl<'a> AclFilter<'a> {
 
     /// True if the ACL matches the filter.
     pub fn accepts(&self, acl: &AccessControlEntryRecord) -> bool {
-        let code = |wanted: i8, found: i8| wanted == ANY || wanted == found;
-        let text = |wanted: Option<&str>, found: &str| wanted.is_none_or(|wanted| wanted == found);
+        let code = |filter_value: i8, acl_value: i8| filter_value == ANY || filter_value == acl_value;
+        let text = |filter_value: Option<&str>, acl_value: &str| {
+            filter_value.is_none_or(|filter_value| filter_value == acl_value)
+        };
         code(self.resource_type, acl.resource_type)
             && code(self.operation, acl.operation)
             && code(self.permission_type, acl.permission_type)
@@ -91,10 +93,10 @@ impl<'a> AclFilter<'a> {
     fn accepts_pattern(&self, kind: i8, name: &str) -> bool {
         let is_kind = [ANY, MATCH, kind].contains(&self.pattern_type);
         is_kind
-            && self.resource_name.is_none_or(|wanted| match kind {
-                _ if self.pattern_type != MATCH => wanted == name,
-                LITERAL => wanted == name || name == WILDCARD,
-                _ => wanted.starts_with(name),
+            && self.resource_name.is_none_or(|filter_name| match kind {
+                _ if self.pattern_type != MATCH => filter_name == name,
+                LITERAL => filter_name == name || name == WILDCARD,
+                _ => filter_name.starts_with(name),
             })
     }
 }

@@ -45,13 +45,13 @@ impl Image {
                 self.open_transaction = Some((name, Arc::default()));
             }
             MetadataRecord::EndTransaction(_) => {
-                if let Some((_, held)) = self.open_transaction.take() {
-                    held.iter().for_each(|record| self.apply_record(record));
+                if let Some((_, buffered)) = self.open_transaction.take() {
+                    buffered.iter().for_each(|record| self.apply_record(record));
                 }
             }
             MetadataRecord::AbortTransaction(_) => self.open_transaction = None,
             _ => match &mut self.open_transaction {
-                Some((_, held)) => Arc::make_mut(held).push(record.clone()),
+                Some((_, buffered)) => Arc::make_mut(buffered).push(record.clone()),
                 None => self.apply_record(record),
             },
         }

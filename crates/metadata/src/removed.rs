@@ -76,7 +76,7 @@ impl RemovedTopics {
     }
 
     /// Encodes the deletions as a snapshot record. Returns `None` if there are none.
-    pub(crate) fn record(&self) -> Option<NoOpRecord> {
+    pub(crate) fn to_snapshot_record(&self) -> Option<NoOpRecord> {
         let mut field = Vec::new();
         for removal in self.oldest_first() {
             field.put_u128(removal.id.0.as_u128());
@@ -109,7 +109,7 @@ mod tests {
         let mut before = RemovedTopics::default();
         (1..2 * KEPT).for_each(|number| before.add(id(number), 7));
         let mut after = RemovedTopics::default();
-        after.load(&before.record().unwrap());
+        after.load(&before.to_snapshot_record().unwrap());
         assert_eq!(after.get(id(1)), Some(7));
         after.add(id(2 * KEPT), 8);
         assert_eq!([KEPT, KEPT + 1, 2 * KEPT].map(|number| after.get(id(number))), [None, Some(7), Some(8)]);
@@ -121,6 +121,6 @@ mod tests {
         removed.add(id(1), 0);
         removed.revoke(id(2));
         removed.revoke(id(1));
-        assert_eq!((removed.recreations(), removed.record()), (1, None));
+        assert_eq!((removed.recreations(), removed.to_snapshot_record()), (1, None));
     }
 }

@@ -56,7 +56,7 @@ impl Image {
             );
         }
         records.extend(self.security.records());
-        records.extend(self.removed_topics.record().map(MetadataRecord::from));
+        records.extend(self.removed_topics.to_snapshot_record().map(MetadataRecord::from));
         records.into_iter().map(|record| MetadataEntry::at_level(record, level)).collect()
     }
 }

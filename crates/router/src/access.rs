@@ -116,21 +116,21 @@ impl RequestContext {
     /// request, which is logged only at TRACE level.
     fn decide(&self, operation: Operation, resource: Resource<'_>, uses: usize, is_asked_for: bool) -> bool {
         let Some(authorizer) = &self.authorizer else { return true };
-        let verdict = authorizer.decide(&self.principal, self.peer.ip(), operation, resource);
+        let decision = authorizer.decide(&self.principal, self.peer.ip(), operation, resource);
         let line = AuthorizerLogLine {
             ctx: self,
-            allowed: verdict.allowed,
+            allowed: decision.allowed,
             operation,
             resource,
             uses,
-            rule: &verdict,
+            rule: &decision,
         };
-        match (verdict.allowed, is_asked_for) {
+        match (decision.allowed, is_asked_for) {
             (false, true) => info!(target: LOGGER, "{line}"),
             (true, true) => debug!(target: LOGGER, "{line}"),
             (_, false) => trace!(target: LOGGER, "{line}"),
         }
-        verdict.allowed
+        decision.allowed
     }
 
     /// True if the client may do the operation on at least one resource of a type.

@@ -81,10 +81,10 @@ impl Authenticator {
 
     /// Returns the maximum size in bytes of a client's frame before the client has authenticated.
     pub(crate) fn frame_max_bytes(&self, listener: &str) -> usize {
-        self.rules(listener).max_receive_bytes
+        self.listener_config(listener).max_receive_bytes
     }
 
-    fn rules(&self, listener: &str) -> Arc<SaslListener> {
+    fn listener_config(&self, listener: &str) -> Arc<SaslListener> {
         // A listener that is missing from the configuration has no mechanisms, so it rejects all clients.
         self.configs.borrow().sasl.listeners.get(listener).cloned().unwrap_or_default()
     }
@@ -98,7 +98,7 @@ impl Authenticator {
 
     /// Serves a frame from a client that is authenticating or re-authenticating.
     pub(crate) fn serve(&self, session: &mut Session, frame: Bytes) -> CallOutcome {
-        let rules = self.rules(&session.listener);
+        let sasl_config = self.listener_config(&session.listener);
         let Some(sasl) = session.sasl.as_deref_mut() else { return CallOutcome::Close };
         let again = if sasl.principal().is_some() { "re-" } else { "" };
         let attempts = if again.is_empty() {
@@ -106,24 +106,26 @@ impl Authenticator {
         } else {
             &session.auth_counts.reauthentications
         };
-        let answer = match sasl.stage() {
-            Stage::RawToken => self.raw_token(sasl, &rules, &frame),
+        let result = match sasl.stage() {
+            Stage::RawToken => self.serve_raw_token(sasl, &sasl_config, &frame),
             stage => Request::parse(frame).map_err(RejectedStep::from).and_then(|request| {
                 match (stage, request.key) {
-                    (Stage::Handshake, api::SASL_HANDSHAKE) => handshake(sasl, &rules, request),
-                    (Stage::Token, api::SASL_AUTHENTICATE) => self.token(sasl, &rules, request),
+                    (Stage::Handshake, api::SASL_HANDSHAKE) => handshake(sasl, &sasl_config, request),
+                    (Stage::Token, api::SASL_AUTHENTICATE) => {
+                        self.serve_authenticate(sasl, &sasl_config, request)
+                    }
                     (_, key) => Err(request.unexpected(key, stage)),
                 }
             }),
         };
-        match answer {
-            Ok(answer) => {
+        match result {
+            Ok(result) => {
                 if sasl.stage() == Stage::Requests {
                     attempts.successful.add(1);
                     session.principal = sasl.principal().cloned();
                     debug!("Authenticated {} as {:?}", session.peer, session.principal);
                 }
-                CallOutcome::Now(answer.into())
+                CallOutcome::Now(result.into())
             }
             Err(RejectedStep { message, response }) => {
                 attempts.failed.add(1);
@@ -136,18 +138,24 @@ impl Authenticator {
     /// Sends the final response and closes the connection, after a delay that slows down password guessing.
     fn close_after_delay(&self, response: Option<Bytes>) -> CallOutcome {
         let delay = self.configs.borrow().connections.failed_authentication_delay_ms;
-        let answer = async move {
+        let delayed = async move {
             tokio::time::sleep(millis(delay)).await;
             response.map(Frame::from)
         };
-        CallOutcome::Last(answer.boxed())
+        CallOutcome::Last(delayed.boxed())
     }
 
     /// Serves a SASL token that is not wrapped in a Kafka request, as clients send it after version 0 of
     /// SaslHandshake.
-    fn raw_token(&self, sasl: &mut Authentication, rules: &SaslListener, token: &[u8]) -> StepResult {
-        let accepted =
-            self.check(sasl, rules, token).map_err(|failure| RejectedStep::from(log_message(&failure)))?;
+    fn serve_raw_token(
+        &self,
+        sasl: &mut Authentication,
+        sasl_config: &SaslListener,
+        token: &[u8],
+    ) -> StepResult {
+        let accepted = self
+            .check(sasl, sasl_config, token)
+            .map_err(|failure| RejectedStep::from(log_message(&failure)))?;
         let mut frame = BytesMut::with_capacity(4 + accepted.token.len());
         frame.put_u32(u32::try_from(accepted.token.len()).expect("tokens are short"));
         frame.put_slice(&accepted.token);
@@ -155,23 +163,31 @@ impl Authenticator {
     }
 
     /// Serves a SaslAuthenticate request.
-    fn token(&self, sasl: &mut Authentication, rules: &SaslListener, request: Request) -> StepResult {
-        let (head, request) = request.decode::<SaslAuthenticate>()?;
-        match self.check(sasl, rules, &request.auth_bytes) {
+    fn serve_authenticate(
+        &self,
+        sasl: &mut Authentication,
+        sasl_config: &SaslListener,
+        request: Request,
+    ) -> StepResult {
+        let (request_header, request) = request.decode::<SaslAuthenticate>()?;
+        match self.check(sasl, sasl_config, &request.auth_bytes) {
             Ok(accepted) => {
-                let lifetime = if has_lifetime(head.version) { accepted.lifetime_ms } else { 0 };
+                let lifetime = if has_lifetime(request_header.version) { accepted.lifetime_ms } else { 0 };
                 let response = SaslAuthenticateResponse::default()
                     // As in Kafka, the message is empty and not null.
                     .with_error_message(Some(StrBytes::default()))
                     .with_auth_bytes(accepted.token.into())
                     .with_session_lifetime_ms(lifetime);
-                head.answer(&response)
+                request_header.encode_response(&response)
             }
             Err(failure) => {
                 let response = SaslAuthenticateResponse::default()
                     .with_error_code(ErrorCode::SASL_AUTHENTICATION_FAILED.0)
                     .with_error_message(Some(StrBytes::from_string(failure.message.clone())));
-                Err(RejectedStep { message: log_message(&failure), response: Some(head.answer(&response)?) })
+                Err(RejectedStep {
+                    message: log_message(&failure),
+                    response: Some(request_header.encode_response(&response)?),
+                })
             }
         }
     }
@@ -180,14 +196,15 @@ impl Authenticator {
     fn check(
         &self,
         sasl: &mut Authentication,
-        rules: &SaslListener,
+        sasl_config: &SaslListener,
         token: &[u8],
     ) -> Result<ottla_security_core::sasl::TokenResponse, AuthenticationFailure> {
         let image = self.image.load();
         let config = self.configs.borrow().clone();
         // The Kerberos library is loaded only if the listener has GSSAPI enabled.
-        let kerberos = rules.mechanism(SaslMechanism::Gssapi.name()).and_then(|_| kerberos::library().ok());
-        let around = SaslContext {
+        let kerberos =
+            sasl_config.mechanism(SaslMechanism::Gssapi.name()).and_then(|_| kerberos::library().ok());
+        let context = SaslContext {
             token_secret: config.tokens.secret_text(),
             token_credentials: &self.token_credentials,
             image: &image,
@@ -197,7 +214,7 @@ impl Authenticator {
             now: self.clock.ticks(),
             random: self.random(),
         };
-        let accepted = sasl.token(rules, token, &around)?;
+        let accepted = sasl.token(sasl_config, token, &context)?;
         if let Some(problem) = &accepted.problem {
             info!("Refused an OAuth token: {problem}");
             if matches!(problem, TokenError::NoKey(_)) {
@@ -209,15 +226,18 @@ impl Authenticator {
 }
 
 /// Serves a SaslHandshake request. The response lists the listener's mechanisms, even if it has an error.
-fn handshake(sasl: &mut Authentication, rules: &SaslListener, request: Request) -> StepResult {
-    let (head, request) = request.decode::<SaslHandshake>()?;
-    let names = rules.mechanisms.iter().map(|own| StrBytes::from_static_str(own.mechanism.name()));
+fn handshake(sasl: &mut Authentication, sasl_config: &SaslListener, request: Request) -> StepResult {
+    let (request_header, request) = request.decode::<SaslHandshake>()?;
+    let names = sasl_config.mechanisms.iter().map(|own| StrBytes::from_static_str(own.mechanism.name()));
     let response = SaslHandshakeResponse::default().with_mechanisms(names.collect());
-    match sasl.handshake(rules, &request.mechanism, head.version) {
-        Ok(()) => head.answer(&response),
+    match sasl.handshake(sasl_config, &request.mechanism, request_header.version) {
+        Ok(()) => request_header.encode_response(&response),
         Err(failure) => {
             let response = response.with_error_code(ErrorCode::UNSUPPORTED_SASL_MECHANISM.0);
-            Err(RejectedStep { message: log_message(&failure), response: Some(head.answer(&response)?) })
+            Err(RejectedStep {
+                message: log_message(&failure),
+                response: Some(request_header.encode_response(&response)?),
+            })
         }
     }
 }
@@ -248,7 +268,7 @@ impl Request {
         Ok((self, body))
     }
 
-    fn answer<R: Encodable>(&self, response: &R) -> StepResult {
+    fn encode_response<R: Encodable>(&self, response: &R) -> StepResult {
         let frame = ottla_codec::encode_response(self.key, self.version, self.correlation_id, response);
         frame.map_err(|e| e.to_string().into())
     }
@@ -258,10 +278,10 @@ impl Request {
         let code = ErrorCode::ILLEGAL_SASL_STATE.0;
         let response = match (stage, key) {
             (Stage::Token, api::SASL_HANDSHAKE) => {
-                self.answer(&SaslHandshakeResponse::default().with_error_code(code)).ok()
+                self.encode_response(&SaslHandshakeResponse::default().with_error_code(code)).ok()
             }
             (Stage::Token, api::API_VERSIONS) => {
-                self.answer(&ApiVersionsResponse::default().with_error_code(code)).ok()
+                self.encode_response(&ApiVersionsResponse::default().with_error_code(code)).ok()
             }
             _ => None,
         };

@@ -132,7 +132,7 @@ impl Drop for ClientState {
 
 impl std::fmt::Debug for ClientState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("ClientFacts").field(&self.software()).finish()
+        f.debug_tuple("ClientState").field(&self.software()).finish()
     }
 }
 

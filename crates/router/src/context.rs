@@ -45,7 +45,7 @@ pub struct Session {
     /// Quotas of the client's last request. `None` if there were none.
     pub(crate) quotas: Option<Arc<MeteredClient>>,
     /// Tracks errors that redirect the client to another broker. `None` on controller listeners.
-    pub(crate) refusals: Option<Arc<WrongBrokerDetector>>,
+    pub(crate) wrong_broker_detector: Option<Arc<WrongBrokerDetector>>,
     /// True if the latest request is a read-only query that may take long. Such a request is canceled as soon
     /// as the client disconnects.
     pub(crate) cancels_on_disconnect: bool,
@@ -70,14 +70,14 @@ impl Session {
             sasl: uses_sasl.then(Box::default),
             auth_counts: connection.auth_counts,
             quotas: None,
-            refusals: None,
+            wrong_broker_detector: None,
             cancels_on_disconnect: false,
         }
     }
 
     /// True if the client seems to have mistaken this broker for another one.
     pub(crate) fn is_at_wrong_broker(&self) -> bool {
-        self.refusals.as_deref().is_some_and(WrongBrokerDetector::is_persistent)
+        self.wrong_broker_detector.as_deref().is_some_and(WrongBrokerDetector::is_persistent)
             && !self.client.has_verified_node()
     }
 

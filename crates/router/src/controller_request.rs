@@ -82,22 +82,22 @@ pub trait CommandRequest:
 pub(crate) struct PendingChange<T>(BoxFuture<'static, Result<T, ApiError>>);
 
 impl<T: Send + 'static> PendingChange<T> {
-    pub(crate) fn new(answer: impl Future<Output = Result<T, ApiError>> + Send + 'static) -> Self {
-        Self(answer.boxed())
+    pub(crate) fn new(result: impl Future<Output = Result<T, ApiError>> + Send + 'static) -> Self {
+        Self(result.boxed())
     }
 
-    /// Calls `look` with the result when it arrives.
-    pub(crate) fn inspect(self, look: impl FnOnce(&Result<T, ApiError>) + Send + 'static) -> Self {
-        Self(self.0.inspect(look).boxed())
+    /// Calls `callback` with the result when it arrives.
+    pub(crate) fn inspect(self, callback: impl FnOnce(&Result<T, ApiError>) + Send + 'static) -> Self {
+        Self(self.0.inspect(callback).boxed())
     }
 
-    /// Returns a reply whose response `answer` builds from the result. The connection's next request waits
+    /// Returns a reply whose response `respond` builds from the result. The connection's next request waits
     /// for this response.
     pub(crate) fn reply<R: Send + 'static>(
         self,
-        answer: impl FnOnce(Result<T, ApiError>) -> R + Send + 'static,
+        respond: impl FnOnce(Result<T, ApiError>) -> R + Send + 'static,
     ) -> Reply<R> {
-        Reply::later(self.0.map(answer)).before_next_request()
+        Reply::later(self.0.map(respond)).before_next_request()
     }
 
     /// Returns the reply to `request`: the controller's response, or an error response if the change fails or
@@ -106,11 +106,11 @@ impl<T: Send + 'static> PendingChange<T> {
         let mut decision = self.0;
         let mut timer = timer(request.time_limit());
         let response = poll_fn(move |cx| {
-            let answer = match decision.poll_unpin(cx) {
+            let result = match decision.poll_unpin(cx) {
                 Poll::Pending => timer.poll_unpin(cx).map(Err),
                 decided => decided,
             };
-            answer.map(|answer| answer.unwrap_or_else(|error| request.refuse(version, &error)))
+            result.map(|result| result.unwrap_or_else(|error| request.refuse(version, &error)))
         });
         Reply::later(response).before_next_request()
     }
@@ -127,7 +127,7 @@ fn timer(limit: Option<Duration>) -> BoxFuture<'static, ApiError> {
 }
 
 /// Returns the sender of a request, for the audit log.
-pub(crate) fn asker(ctx: &RequestContext) -> Arc<RequestSender> {
+pub(crate) fn request_sender(ctx: &RequestContext) -> Arc<RequestSender> {
     let address = ctx.peer.ip().to_canonical();
     let client_id = ctx.client_id().to_owned();
     Arc::new(RequestSender {
@@ -144,7 +144,7 @@ pub(crate) fn submit<Q: CoreRequest<Controller>>(
     ctx: &RequestContext,
     request: Q,
 ) -> PendingChange<Q::Output> {
-    PendingChange::new(quorum::submit(quorum, WithSender { request, sender: asker(ctx) }))
+    PendingChange::new(quorum::submit(quorum, WithSender { request, sender: request_sender(ctx) }))
 }
 
 /// Serves an API by submitting its request to this node's controller as a single command.
@@ -176,8 +176,8 @@ impl<R: CommandRequest> Handler for OnController<R> {
         if let Some(error) = request.precheck(ctx) {
             return Reply::Now(request.refuse(ctx.api_version, &error));
         }
-        let knows_refusals = R::QUOTA_ERRORS_FROM.map(|version| ctx.api_version >= version);
-        let client = knows_refusals.and_then(|knows| ctx.requester(knows));
+        let supports_quota_error = R::QUOTA_ERRORS_FROM.map(|version| ctx.api_version >= version);
+        let client = supports_quota_error.and_then(|knows| ctx.requester(knows));
         submit(&*self.quorum, ctx, Metered { request: request.clone(), client })
             .reply_to(request, ctx.api_version)
     }

@@ -64,12 +64,12 @@ pub struct ControllerServices {
 pub fn controller_table(services: &ControllerServices) -> DispatchTable {
     // Envelope dispatches its inner requests through a second table, which has only the APIs that brokers
     // forward.
-    let mut inner = lines();
-    inner.extend(private_lines());
-    inner.retain(|line| envelope::is_forwarded(line.served.key));
-    let inner = Arc::new(DispatchTable::of(inner, services));
+    let mut forwarded_apis = lines();
+    forwarded_apis.extend(private_lines());
+    forwarded_apis.retain(|line| envelope::is_forwarded(line.served.key));
+    let forwarded_apis = Arc::new(DispatchTable::of(forwarded_apis, services));
     let mut lines = lines();
-    lines.push(envelope(inner));
+    lines.push(envelope(forwarded_apis));
     lines.extend(private_lines());
     DispatchTable::of(lines, services)
 }
@@ -105,14 +105,14 @@ fn line<H: Handler>(
 /// Returns the table line for Envelope. `inner` has the APIs that brokers forward.
 fn envelope(inner: Arc<DispatchTable>) -> ApiRegistration<ControllerServices> {
     line(move |s| envelope::Envelope {
-        inner: inner.clone(),
+        handlers: inner.clone(),
         image: s.image.clone(),
         meter: QuotaMeter::new(s.quotas.clone(), s.clock.clone()),
     })
 }
 
 /// Wraps a handler so that a revocation of access is answered only after it is backed up.
-fn backed_up<H>(s: &ControllerServices, inner: H) -> AwaitBackup<H> {
+fn awaiting_backup<H>(s: &ControllerServices, inner: H) -> AwaitBackup<H> {
     AwaitBackup { inner, config: s.config.clone(), image: s.image.clone(), confirm: s.confirm_backup.clone() }
 }
 
@@ -122,14 +122,14 @@ fn voters(s: &ControllerServices) -> Voters {
 
 /// All lines except Envelope, which needs the others.
 fn lines() -> Vec<ApiRegistration<ControllerServices>> {
-    let mut lines = about_the_quorum();
-    lines.extend(from_brokers());
-    lines.extend(from_operators());
+    let mut lines = quorum_lines();
+    lines.extend(broker_lines());
+    lines.extend(operator_lines());
     lines
 }
 
 /// APIs of the quorum and its log.
-fn about_the_quorum() -> Vec<ApiRegistration<ControllerServices>> {
+fn quorum_lines() -> Vec<ApiRegistration<ControllerServices>> {
     vec![
         line(|s| {
             let log = s.metadata_log.clone();
@@ -167,7 +167,7 @@ fn about_the_quorum() -> Vec<ApiRegistration<ControllerServices>> {
 }
 
 /// APIs that brokers call on their own behalf.
-fn from_brokers() -> Vec<ApiRegistration<ControllerServices>> {
+fn broker_lines() -> Vec<ApiRegistration<ControllerServices>> {
     vec![
         line(|_| sasl_handshake::SaslHandshake),
         line(|_| sasl_authenticate::SaslAuthenticate),
@@ -184,11 +184,11 @@ fn from_brokers() -> Vec<ApiRegistration<ControllerServices>> {
 }
 
 /// APIs of operators and clients, who use them directly or through a broker.
-fn from_operators() -> Vec<ApiRegistration<ControllerServices>> {
+fn operator_lines() -> Vec<ApiRegistration<ControllerServices>> {
     vec![
         line(|s| describe_acls::DescribeAcls { image: s.image.clone() }),
-        line(|s| backed_up(s, create_acls::CreateAcls::new(s.quorum.clone()))),
-        line(|s| backed_up(s, delete_acls::DeleteAcls::new(s.quorum.clone()))),
+        line(|s| awaiting_backup(s, create_acls::CreateAcls::new(s.quorum.clone()))),
+        line(|s| awaiting_backup(s, delete_acls::DeleteAcls::new(s.quorum.clone()))),
         line(|s| create_topics::CreateTopics::new(s.quorum.clone())),
         line(|s| {
             let enabled = s.config.new_topics.delete_topic_enable;
@@ -223,7 +223,7 @@ fn from_operators() -> Vec<ApiRegistration<ControllerServices>> {
         line(|s| alter_client_quotas::AlterClientQuotas::new(s.quorum.clone())),
         line(|s| describe_user_scram_credentials::DescribeUserScramCredentials { image: s.image.clone() }),
         line(|s| {
-            backed_up(s, alter_user_scram_credentials::AlterUserScramCredentials::new(s.quorum.clone()))
+            awaiting_backup(s, alter_user_scram_credentials::AlterUserScramCredentials::new(s.quorum.clone()))
         }),
         line(|s| TokensOnController::<CreateDelegationTokenRequest>::new(s.quorum.clone())),
         line(|s| TokensOnController::<RenewDelegationTokenRequest>::new(s.quorum.clone())),

@@ -34,22 +34,22 @@ struct Names {
 impl DeletedTopics {
     /// Adds names of topics that were deleted at `now`, in monotonic milliseconds.
     pub fn add<'a>(&self, names: impl Iterator<Item = &'a Arc<str>>, now: Millis) {
-        let mut known = self.0.lock();
-        known.forget_old(now);
+        let mut deleted = self.0.lock();
+        deleted.forget_old(now);
         for name in names {
-            if known.order.len() == MAX_NAMES {
-                known.forget_first();
+            if deleted.order.len() == MAX_NAMES {
+                deleted.forget_first();
             }
-            known.deleted_at.insert(name.clone(), now);
-            known.order.push_back((now, name.clone()));
+            deleted.deleted_at.insert(name.clone(), now);
+            deleted.order.push_back((now, name.clone()));
         }
     }
 
     /// True if a topic of this name was deleted within the last minute.
     pub(crate) fn contains(&self, name: &str, now: Millis) -> bool {
-        let mut known = self.0.lock();
-        known.forget_old(now);
-        known.deleted_at.contains_key(name)
+        let mut deleted = self.0.lock();
+        deleted.forget_old(now);
+        deleted.deleted_at.contains_key(name)
     }
 }
 

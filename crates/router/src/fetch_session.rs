@@ -87,7 +87,7 @@ impl FetchSessions {
         if request.id == 0 {
             return None;
         }
-        self.table.read().get(&request.id).filter(|entry| entry.owner.is(&request.client)).cloned()
+        self.table.read().get(&request.id).filter(|entry| entry.owner.is(&request.owner)).cloned()
     }
 
     /// Estimates how many partitions of its session a request will read or remove.
@@ -95,7 +95,7 @@ impl FetchSessions {
         let Some(entry) = self.find(request) else { return 0 };
         entry.lock().as_ref().map_or(0, |session| match request.epoch {
             INITIAL_EPOCH | FINAL_EPOCH => session.size(),
-            _ => session.next_reads(request, self.limits.full_check_interval_ms),
+            _ => session.estimate_reads(request, self.limits.full_check_interval_ms),
         })
     }
 
@@ -108,7 +108,7 @@ impl FetchSessions {
     pub(crate) fn begin(
         &self,
         request: &SessionRequest,
-        wanted: Vec<PartitionRequest>,
+        requested: Vec<PartitionRequest>,
         forgotten: &[PartitionKey],
         image: &Image,
     ) -> Result<FetchPlan, ErrorCode> {
@@ -118,29 +118,33 @@ impl FetchSessions {
                 self.remove(&entry);
             }
             let mode = if request.epoch == FINAL_EPOCH { Mode::Sessionless } else { Mode::Full };
-            return Ok(FetchPlan { mode, wanted: last_of_each(wanted), watched: None });
+            return Ok(FetchPlan { mode, partitions: last_of_each(requested), watch: None });
         }
         let entry = entry.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         let mut locked = entry.lock();
         let session = locked.as_mut().ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         session.check(request)?;
-        if !self.reserve(&entry, session.bytes_with(&wanted)) {
+        if !self.reserve(&entry, session.bytes_with(&requested)) {
             drop(locked);
             self.remove(&entry);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         }
-        session.change(wanted, forgotten, image);
-        self.count(&entry, session.size(), session.bytes());
+        session.change(requested, forgotten, image);
+        self.record_size(&entry, session.size(), session.bytes());
         if session.size() == 0 {
             drop(locked);
             self.remove(&entry);
-            return Ok(FetchPlan { mode: Mode::Sessionless, wanted: Vec::new(), watched: None });
+            return Ok(FetchPlan { mode: Mode::Sessionless, partitions: Vec::new(), watch: None });
         }
-        entry.used_at(request.now);
+        entry.set_last_used(request.now);
         let epoch = session.advance(request, self.limits.full_check_interval_ms);
-        let (wanted, watched) = session.partitions_to_read();
+        let (requested, watch) = session.partitions_to_read();
         drop(locked);
-        Ok(FetchPlan { mode: Mode::Incremental(SessionRef { entry, epoch }), wanted, watched: Some(watched) })
+        Ok(FetchPlan {
+            mode: Mode::Incremental(SessionRef { entry, epoch }),
+            partitions: requested,
+            watch: Some(watch),
+        })
     }
 
     /// Ends the session of a request.
@@ -153,7 +157,7 @@ impl FetchSessions {
         let mut locked = entry.lock();
         let Some(session) = locked.take() else { return false };
         self.table.write().remove(&entry.id);
-        self.count(entry, 0, 0);
+        self.record_size(entry, 0, 0);
         self.counts.sessions.add(-1);
         drop(locked);
         drop(session);
@@ -177,7 +181,7 @@ impl FetchSessions {
     }
 
     /// Records the number of partitions in a session, and releases its reserved memory beyond `bytes`.
-    fn count(&self, entry: &SessionEntry, partitions: usize, bytes: usize) {
+    fn record_size(&self, entry: &SessionEntry, partitions: usize, bytes: usize) {
         self.reserve(entry, bytes);
         let before = entry.replace_size(partitions);
         if partitions != before {
@@ -187,8 +191,8 @@ impl FetchSessions {
 }
 
 /// Removes duplicate partitions, keeping the position of the first occurrence and the values of the last.
-fn last_of_each(wanted: Vec<PartitionRequest>) -> Vec<PartitionRequest> {
-    merge_repeats(wanted, |one| one.key.clone(), |first, last| *first = last)
+fn last_of_each(requested: Vec<PartitionRequest>) -> Vec<PartitionRequest> {
+    merge_repeats(requested, |one| one.key.clone(), |first, last| *first = last)
 }
 
 #[cfg(test)]

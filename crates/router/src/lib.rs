@@ -76,7 +76,7 @@ pub use controller_table::{ControllerServices, controller_served, controller_tab
 pub use controllers::ControllerForwarder;
 pub use deleted_topics::DeletedTopics;
 pub use handler::{Handler, IntoFrame, Reply};
-pub use metadata_log::{MetadataLogView, SnapshotPiece};
+pub use metadata_log::{MetadataLogView, SnapshotChunk};
 pub(crate) use ottla_membership::{
     PeerHealth, controller::KRaftVersion, presence::BrokerConnections, quorum::Quorum,
 };

@@ -76,7 +76,7 @@ impl LoopbackListeners {
         (!is_settled).then(|| RemoteClient {
             listener: listener.clone(),
             peer,
-            asked: None,
+            open_token: None,
             is_reaching: false,
         })
     }
@@ -89,14 +89,14 @@ pub(crate) struct RemoteClient {
     peer: IpAddr,
     /// Set by the first Metadata request. The delayed check holds a weak reference to it, to find out whether
     /// the connection is still open.
-    asked: Option<Arc<()>>,
+    open_token: Option<Arc<()>>,
     is_reaching: bool,
 }
 
 impl RemoteClient {
     /// Observes a request. Returns a future at the first request for metadata. The future waits, and then
     /// returns the warning if the client seems unable to use the advertised address.
-    pub(crate) fn request(&mut self, key: i16) -> Option<impl Future<Output = Option<String>> + use<>> {
+    pub(crate) fn on_request(&mut self, key: i16) -> Option<impl Future<Output = Option<String>> + use<>> {
         if !is_for_any_broker(key) {
             if !self.is_reaching {
                 self.is_reaching = true;
@@ -104,10 +104,10 @@ impl RemoteClient {
             }
             return None;
         }
-        if key != api::METADATA || self.asked.is_some() {
+        if key != api::METADATA || self.open_token.is_some() {
             return None;
         }
-        let open = Arc::downgrade(self.asked.insert(Arc::default()));
+        let open = Arc::downgrade(self.open_token.insert(Arc::default()));
         let listener = self.listener.clone();
         let peer = self.peer;
         Some(async move {

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 /// Part of a snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SnapshotPiece {
+pub struct SnapshotChunk {
     /// Size of the whole file in bytes.
     pub size: u64,
     /// Bytes from the requested position on. Empty if the position is outside the file.
@@ -43,5 +43,5 @@ pub trait MetadataLogView: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the disk fails.
-    fn snapshot(&self, id: SnapshotId, position: u64, max_bytes: usize) -> io::Result<Option<SnapshotPiece>>;
+    fn snapshot(&self, id: SnapshotId, position: u64, max_bytes: usize) -> io::Result<Option<SnapshotChunk>>;
 }

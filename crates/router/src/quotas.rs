@@ -57,7 +57,7 @@ pub struct Charge {
 
 impl std::fmt::Debug for QuotaMeter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Meter").field(&self.quotas).finish()
+        f.debug_tuple("QuotaMeter").field(&self.quotas).finish()
     }
 }
 
@@ -66,11 +66,11 @@ impl QuotaMeter {
         Arc::new(Self { quotas, clock })
     }
 
-    /// Returns the quotas of a connection's client, or `None` if there are no quotas. `known` caches the
+    /// Returns the quotas of a connection's client, or `None` if there are no quotas. `cached` caches the
     /// result from the previous request.
     pub(crate) fn client(
         self: &Arc<Self>,
-        known: &mut Option<Arc<MeteredClient>>,
+        cached: &mut Option<Arc<MeteredClient>>,
         user: &Principal,
         client_id: &str,
         connection: &Arc<ClientState>,
@@ -80,22 +80,22 @@ impl QuotaMeter {
         if generation == 0 {
             return None;
         }
-        if let Some(known) = known
-            && known.quotas.generation == generation
-            && *known.client_id == *client_id
-            && known.user == *user
+        if let Some(cached) = cached
+            && cached.quotas.generation == generation
+            && *cached.client_id == *client_id
+            && cached.user == *user
         {
-            return Some(known.clone());
+            return Some(cached.clone());
         }
         let client = self.find(user, client_id, Some(connection.clone()));
-        *known = Some(client.clone());
+        *cached = Some(client.clone());
         Some(client)
     }
 
     /// Begins the charge for a request in an Envelope, or returns `None` if there are no quotas. The
     /// controller does not pause the connection, which belongs to the forwarding broker. That broker
     /// throttles its client.
-    pub(crate) fn forwarded(
+    pub(crate) fn begin_forwarded_charge(
         self: &Arc<Self>,
         user: &Principal,
         client_id: &str,
@@ -159,7 +159,7 @@ impl MeteredClient {
         let Self { client_id, user, .. } = self;
         tracing::debug!("Client {client_id:?} of {user} exceeds its {kind:?} quota, and waits {ms} ms");
         if let Some(usage) = self.quotas.of(kind) {
-            usage.throttled(now, ms);
+            usage.record_throttle(now, ms);
         }
         self.pause(now, ms);
     }
@@ -174,7 +174,7 @@ impl MeteredClient {
 
     /// Returns the throttle time under the request quota, based on the thread time of earlier requests. As in
     /// Kafka, it is capped at one sample of the quota window.
-    fn time_excess(&self, now: Millis) -> i32 {
+    fn request_throttle_ms(&self, now: Millis) -> i32 {
         if self.is_follower.load(Ordering::Relaxed) {
             return 0;
         }
@@ -206,13 +206,13 @@ impl Charge {
     pub(crate) fn throttle(&self, response: &mut dyn Throttled) {
         let now = self.client.now();
         let mut field = response.throttle_time_ms();
-        let known = field.as_ref().map_or(0, |field| **field).max(self.owed_ms);
-        let excess = self.client.time_excess(now);
-        if excess > known {
+        let existing_ms = field.as_ref().map_or(0, |field| **field).max(self.owed_ms);
+        let excess = self.client.request_throttle_ms(now);
+        if excess > existing_ms {
             self.client.throttle(QuotaType::Request, now, excess);
         }
         if let Some(field) = &mut field {
-            **field = excess.max(known);
+            **field = excess.max(existing_ms);
             self.client.pause(now, **field);
         }
     }
@@ -231,7 +231,7 @@ impl Charge {
     /// if the client gets no records, because it is above a quota.
     pub(crate) fn add_fetch(&self, bytes: usize) -> (i32, bool) {
         let now = self.client.now();
-        let charge = self.client.quotas.charge_fetch(now, bytes, self.client.time_excess(now));
+        let charge = self.client.quotas.charge_fetch(now, bytes, self.client.request_throttle_ms(now));
         self.client.throttle(charge.kind, now, charge.throttle_ms);
         (charge.throttle_ms, charge.is_refused)
     }
@@ -367,7 +367,7 @@ mod tests {
         let (meter, connection) = limited(QuotaType::Produce, 10.0);
         let mut response = CreateTopicsResponse::default().with_throttle_time_ms(700);
         let charge = client(&meter, &connection).begin_charge(api::CREATE_TOPICS, 1);
-        let forwarded = meter.forwarded(&Principal::user("ann"), "c", api::CREATE_TOPICS);
+        let forwarded = meter.begin_forwarded_charge(&Principal::user("ann"), "c", api::CREATE_TOPICS);
         forwarded.expect("there are quotas").throttle(&mut response);
         assert_eq!(connection.paused_until(), None, "the connection belongs to a broker");
         charge.throttle(&mut response);

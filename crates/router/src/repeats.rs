@@ -9,11 +9,11 @@ pub(crate) fn merge_repeats<T, K: Eq + Hash>(
     merge: impl Fn(&mut T, T),
 ) -> Vec<T> {
     let items = items.into_iter();
-    let mut places = HashMap::with_capacity(items.size_hint().0);
+    let mut positions = HashMap::with_capacity(items.size_hint().0);
     let mut kept = Vec::with_capacity(items.size_hint().0);
     for item in items {
-        let place = *places.entry(key(&item)).or_insert(kept.len());
-        match kept.get_mut(place) {
+        let position = *positions.entry(key(&item)).or_insert(kept.len());
+        match kept.get_mut(position) {
             Some(first) => merge(first, item),
             None => kept.push(item),
         }

@@ -23,7 +23,7 @@ impl RequestLogEntry {
                     "requestApiVersion": ctx.api_version,
                     "correlationId": ctx.correlation_id,
                     "clientId": ctx.client_id(),
-                    "requestApiKeyName": upper(name),
+                    "requestApiKeyName": upper_snake_case(name),
                 },
                 "connection": format!("{}-{}", ctx.peer, ctx.connection),
                 "securityProtocol": session.protocol.name(),
@@ -35,7 +35,7 @@ impl RequestLogEntry {
 
     /// Logs the request. `local` is the time spent in the handler, and `remote` the time spent waiting for
     /// replicas or for new records.
-    pub(crate) fn answered(mut self, local: Duration, remote: Duration) {
+    pub(crate) fn log(mut self, local: Duration, remote: Duration) {
         let ms = |time: Duration| json!(time.as_secs_f64() * 1000.0);
         self.0["totalTimeMs"] = ms(local + remote);
         self.0["localTimeMs"] = ms(local);
@@ -45,7 +45,7 @@ impl RequestLogEntry {
 }
 
 /// Writes the name of an API like Kafka's constants: `API_VERSIONS` for `ApiVersions`.
-fn upper(name: &str) -> String {
+fn upper_snake_case(name: &str) -> String {
     let mut text = String::with_capacity(name.len() + 4);
     for c in name.chars() {
         if c.is_ascii_uppercase() && !text.is_empty() {
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn writes_names_of_apis_like_kafka() {
-        assert_eq!(upper("ApiVersions"), "API_VERSIONS");
-        assert_eq!(upper("Fetch"), "FETCH");
+        assert_eq!(upper_snake_case("ApiVersions"), "API_VERSIONS");
+        assert_eq!(upper_snake_case("Fetch"), "FETCH");
     }
 }

@@ -74,7 +74,7 @@ impl<H: Handler<Request = R, Response = R::Response>, R: Revocation> Handler for
             Reply::Later { answer, holds, next } => {
                 let answer = async move {
                     let mut response = answer.await;
-                    hold_back(R::results(&mut response), backup).await;
+                    wait_for_backup(R::results(&mut response), backup).await;
                     response
                 };
                 Reply::Later { answer: answer.boxed(), holds, next }
@@ -86,7 +86,7 @@ impl<H: Handler<Request = R, Response = R::Response>, R: Revocation> Handler for
 
 /// Waits for the backup if any result reports a successful revocation, and turns those results into errors if
 /// the backup fails.
-async fn hold_back(mut results: Results<'_>, backup: BoxFuture<'static, Result<(), String>>) {
+async fn wait_for_backup(mut results: Results<'_>, backup: BoxFuture<'static, Result<(), String>>) {
     // RESOURCE_NOT_FOUND is what the retry of a user's deletion returns, so it has to wait too.
     results.retain(|(code, _)| matches!(ErrorCode(**code), ErrorCode::NONE | ErrorCode::RESOURCE_NOT_FOUND));
     if results.is_empty() {

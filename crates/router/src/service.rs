@@ -139,7 +139,7 @@ impl Router {
     ///
     /// # Errors
     /// The session has expired without the client re-authenticating.
-    fn authenticates(&self, session: &mut Session, frame: &[u8]) -> Result<bool, String> {
+    fn starts_or_continues_sasl(&self, session: &mut Session, frame: &[u8]) -> Result<bool, String> {
         let stage = session.stage();
         let Some(sasl) = &mut session.sasl else { return Ok(false) };
         let key = || header::peek(frame).map_or(-1, |(key, ..)| key);
@@ -170,7 +170,7 @@ impl Router {
     /// Checks the header of a request, and passes the request on to its handler.
     fn route(&self, session: &mut Session, frame: Bytes) -> CallOutcome {
         let (key, version, correlation_id) = match header::peek(&frame) {
-            Ok(head) => head,
+            Ok(request_header) => request_header,
             Err(error) => return self.refuse(session, &frame, &error.to_string()),
         };
         let Some(entry) = self.table.get(key) else {
@@ -194,13 +194,13 @@ impl Router {
         }
         let frame_bytes = frame.len();
         let mut body = frame.clone();
-        let head = match header::parse(&mut body) {
-            Ok(head) => head,
+        let request_header = match header::parse(&mut body) {
+            Ok(request_header) => request_header,
             Err(error) => return self.refuse(session, &frame, &error.to_string()),
         };
         // From here on, only the request decides how long the frame stays in memory.
         drop(frame);
-        self.serve(session, entry, head, body, frame_bytes)
+        self.serve(session, entry, request_header, body, frame_bytes)
     }
 
     /// Calls the handler of a request, and records its latency.
@@ -208,11 +208,11 @@ impl Router {
         &self,
         session: &mut Session,
         entry: &ApiEntry,
-        head: ParsedRequestHeader,
+        request_header: ParsedRequestHeader,
         body: Bytes,
         frame_bytes: usize,
     ) -> CallOutcome {
-        let ParsedRequestHeader { key, version, correlation_id, .. } = head;
+        let ParsedRequestHeader { key, version, correlation_id, .. } = request_header;
         let arrived = self.clock.monotonic();
         session.cancels_on_disconnect = key == api::LIST_OFFSETS;
         let mut relays = Vec::new();
@@ -224,7 +224,7 @@ impl Router {
             relays.push(user.node.clone());
         }
         let principal = session.principal.as_ref().unwrap_or(&self.anonymous).clone();
-        let client_id = head.client_id.as_deref().unwrap_or_default();
+        let client_id = request_header.client_id.as_deref().unwrap_or_default();
         let client = || self.meter.client(&mut session.quotas, &principal, client_id, &session.client);
         let metered = entry.has_quotas.then(client).flatten();
         if metered.is_none() {
@@ -237,7 +237,7 @@ impl Router {
             api_version: version,
             correlation_id,
             frame_bytes,
-            client_id: head.client_id,
+            client_id: request_header.client_id,
             listener: session.listener.clone(),
             protocol: Some(session.protocol),
             connection: session.connection,
@@ -249,7 +249,7 @@ impl Router {
             charge: metered.map(|client| client.begin_charge(key, frame_bytes)),
             now: arrived.into(),
         };
-        let reply = match entry.serve(&ctx, body, session.refusals.clone()) {
+        let reply = match entry.serve(&ctx, body, session.wrong_broker_detector.clone()) {
             Ok(reply) => reply,
             Err(error) => return self.refuse_request(&ctx, &error.to_string()),
         };
@@ -262,10 +262,10 @@ impl Router {
             Some(charge) => charge.add_time(local),
             None => self.meter.add_exempt_time(local),
         }
-        let mut logged = RequestLogEntry::new(&ctx, session, name);
+        let mut log_entry = RequestLogEntry::new(&ctx, session, name);
         if !matches!(reply, Reply::Later { .. }) {
-            entry.metrics.answered(version, local, Duration::ZERO);
-            logged.take().into_iter().for_each(|logged| logged.answered(local, Duration::ZERO));
+            entry.metrics.record_response(version, local, Duration::ZERO);
+            log_entry.take().into_iter().for_each(|log_entry| log_entry.log(local, Duration::ZERO));
         }
         match reply {
             Reply::Now(encoded) => sendable(encoded, name).map_or(CallOutcome::Close, CallOutcome::Now),
@@ -274,8 +274,8 @@ impl Router {
                 let metrics = entry.metrics.wait();
                 let answer = answer.map(move |encoded| {
                     let remote = clock.monotonic().saturating_sub(handled);
-                    metrics.answered(version, local, remote);
-                    logged.into_iter().for_each(|logged| logged.answered(local, remote));
+                    metrics.record_response(version, local, remote);
+                    log_entry.into_iter().for_each(|log_entry| log_entry.log(local, remote));
                     sendable(encoded, name)
                 });
                 CallOutcome::Later { answer: answer.boxed(), retained_bytes: holds, next }
@@ -311,9 +311,13 @@ impl FrameService for Router {
 
     fn open(&self, connection: ConnectionInfo) -> Session {
         let remote_client = self.loopback.observe(&connection).map(Box::new);
-        let refusals =
+        let detector =
             self.replicas.clone().map(|replicas| WrongBrokerDetector::new(replicas, self.clock.clone()));
-        Session { remote_client, refusals, ..Session::new(connection, &self.anonymous, &self.software) }
+        Session {
+            remote_client,
+            wrong_broker_detector: detector,
+            ..Session::new(connection, &self.anonymous, &self.software)
+        }
     }
 
     fn is_authenticated(&self, session: &Session) -> bool {
@@ -350,13 +354,13 @@ impl FrameService for Router {
         }
         // Authentication frames are small, and invalid frames are rejected without decoding their bodies, so
         // both are quick.
-        let head = if session.stage() == Stage::Requests { header::peek(frame).ok() } else { None };
-        if head.is_some_and(|(key, version, _)| old_create_topics::is_old(key, version)) {
+        let request_header = if session.stage() == Stage::Requests { header::peek(frame).ok() } else { None };
+        if request_header.is_some_and(|(key, version, _)| old_create_topics::is_old(key, version)) {
             return WorkClass::Large;
         }
         let served =
             |(key, version, _)| self.table.get(key).filter(|api| api.served.versions.contains(&version));
-        let Some(entry) = head.and_then(served) else { return WorkClass::Quick };
+        let Some(entry) = request_header.and_then(served) else { return WorkClass::Quick };
         match entry.work(frame) {
             // Without an authorizer, every client counts as a node. Produce is excluded because nodes never
             // produce.
@@ -375,7 +379,7 @@ impl FrameService for Router {
         }
         if let Some(remote_client) = &mut session.remote_client
             && let Ok((key, ..)) = header::peek(&frame)
-            && let Some(warning) = remote_client.request(key)
+            && let Some(warning) = remote_client.on_request(key)
         {
             spawn_job(async move {
                 if let Some(warning) = warning.await {
@@ -383,7 +387,7 @@ impl FrameService for Router {
                 }
             });
         }
-        match self.authenticates(session, &frame) {
+        match self.starts_or_continues_sasl(session, &frame) {
             Ok(true) => self.authenticator.serve(session, frame),
             Ok(false) => self.route_unless_self_fenced(session, frame),
             Err(reason) => self.refuse(session, &frame, &reason),

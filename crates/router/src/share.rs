@@ -69,10 +69,10 @@ impl ShareServices {
     pub(crate) fn apply(
         &self,
         member: &Member,
-        all: Acknowledgements,
+        acknowledgements: Acknowledgements,
         readable: &mut ReadAccessCache<'_>,
     ) -> PendingAcknowledgements {
-        let applied = all.into_iter().map(|(partition, parsed)| {
+        let applied = acknowledgements.into_iter().map(|(partition, parsed)| {
             // An unknown topic id takes precedence over malformed acknowledgements, which take precedence
             // over the other access errors.
             let checked = match (readable.check(partition), parsed) {
@@ -102,7 +102,7 @@ impl PendingAcknowledgements {
                 Ok(Some(stored)) => stored.wait().await.map_err(ApiError::from),
                 other => other.map(drop),
             };
-            reply.partition(partition).refusal = result.err();
+            reply.partition(partition).acknowledge_error = result.err();
         }
     }
 }
@@ -133,14 +133,14 @@ pub(crate) use acknowledgements;
 /// Adds the acknowledgements of one request entry. It is an error if two entries for the same partition both
 /// have acknowledgements.
 pub(crate) fn add_entry(
-    all: &mut Acknowledgements,
+    acknowledgements: &mut Acknowledgements,
     partition: TopicPartitionId,
     parsed: Result<Vec<Acknowledgement>, ErrorCode>,
 ) {
     let is_empty = |parsed: &Result<Vec<_>, _>| parsed.as_ref().is_ok_and(Vec::is_empty);
-    let known = all.entry(partition).or_insert(Ok(Vec::new()));
+    let existing = acknowledgements.entry(partition).or_insert(Ok(Vec::new()));
     if !is_empty(&parsed) {
-        *known = if is_empty(known) { parsed } else { Err(ErrorCode::INVALID_REQUEST) };
+        *existing = if is_empty(existing) { parsed } else { Err(ErrorCode::INVALID_REQUEST) };
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub struct SigningKeys {
     current: ArcSwap<KeySets>,
-    wanted: Notify,
+    refresh: Notify,
 }
 
 impl SigningKeys {
@@ -28,11 +28,11 @@ impl SigningKeys {
     /// Waits until a client has sent a token with an unknown signing key, which suggests that the provider
     /// has new keys.
     pub async fn refresh_requested(&self) {
-        self.wanted.notified().await;
+        self.refresh.notified().await;
     }
 
     /// Reports a token with an unknown signing key.
     pub(crate) fn request_refresh(&self) {
-        self.wanted.notify_one();
+        self.refresh.notify_one();
     }
 }

@@ -132,20 +132,20 @@ impl SupportedApi {
     }
 
     fn checked(key: i16, schema: VersionRange, versions: RangeInclusive<i16>, advertised_from: i16) -> Self {
-        let known = api::by_key(key).expect("every request type has a key");
+        let api_info = api::by_key(key).expect("every request type has a key");
         let from = *versions.start();
         let to = *versions.end();
         assert!(
             schema.min <= from && to <= schema.max,
             "{}: versions {from}-{to} are not all in the schema",
-            known.name
+            api_info.name
         );
         assert!(
-            known.has(from) && to <= known.max_stable(),
+            api_info.has(from) && to <= api_info.max_stable(),
             "{}: Kafka does not serve all of the versions {from}-{to}",
-            known.name
+            api_info.name
         );
-        Self { key, name: known.name, versions, advertised: advertised_from..=to }
+        Self { key, name: api_info.name, versions, advertised: advertised_from..=to }
     }
 }
 
@@ -178,23 +178,23 @@ impl ApiEntry {
         &self,
         ctx: &RequestContext,
         body: Bytes,
-        refusals: Option<Arc<WrongBrokerDetector>>,
+        detector: Option<Arc<WrongBrokerDetector>>,
     ) -> Result<Reply<Encoded>, DecodeError> {
         let RequestContext { api_key, api_version, correlation_id, .. } = *ctx;
         let metrics = Arc::clone(&self.metrics);
         self.serve_throttled(ctx, body, move |mut response| {
-            metrics.throttled(response.throttle_time_ms().map_or(0, |ms| *ms));
-            let mut refusal = None;
+            metrics.record_throttle_time(response.throttle_time_ms().map_or(0, |ms| *ms));
+            let mut redirect = None;
             metrics.count_errors(|each| {
                 response.error_codes(api_version, &mut |code| {
                     if is_redirect(code) {
-                        refusal = Some(ErrorCode(code));
+                        redirect = Some(ErrorCode(code));
                     }
                     each(code);
                 });
             });
-            if let Some((code, refusals)) = refusal.zip(refusals) {
-                refusals.count(code, &*response);
+            if let Some((code, detector)) = redirect.zip(detector) {
+                detector.record_redirect(code, &*response);
             }
             response.encode_frame(api_key, api_version, correlation_id)
         })
@@ -224,8 +224,8 @@ impl ApiEntry {
     ) -> Result<Reply<T>, DecodeError> {
         // Each entry takes at least one byte, so a shorter body cannot exceed the limit.
         if body.len() > self.max_entries as usize {
-            let most = self.max_entries;
-            let limits = Limits { max_elements: most, max_numbers: most, ..Limits::KAFKA };
+            let max_entries = self.max_entries;
+            let limits = Limits { max_elements: max_entries, max_numbers: max_entries, ..Limits::KAFKA };
             guard::check(ctx.api_key, ctx.api_version, &body, &limits)?;
         }
         let charge = ctx.charge.clone();
@@ -285,7 +285,7 @@ impl DispatchTable {
 #[must_use]
 pub fn table(services: &Services) -> DispatchTable {
     let mut lines = lines();
-    lines.retain(|line| is_on(services, line.served.key));
+    lines.retain(|line| is_enabled(services, line.served.key));
     lines.extend(private_lines());
     let mut table = DispatchTable::of(lines, services);
     let max_entries =
@@ -315,7 +315,7 @@ fn private_lines() -> Vec<ApiRegistration<Services>> {
 
 /// True if the broker serves an API. The telemetry APIs are off if no page exposes client metrics, just as
 /// they are in Kafka without a metrics reporter for them.
-fn is_on(services: &Services, key: i16) -> bool {
+fn is_enabled(services: &Services, key: i16) -> bool {
     services.telemetry.is_some() || !matches!(key, api::GET_TELEMETRY_SUBSCRIPTIONS | api::PUSH_TELEMETRY)
 }
 
@@ -354,12 +354,12 @@ fn line<H: Handler>(handler: impl Fn(&Services) -> H + 'static) -> ApiRegistrati
 }
 
 /// Returns a handler that uses this node's controller while it is active, and forwards requests otherwise.
-fn forwarded<H>(s: &Services, here: impl FnOnce(Arc<dyn Quorum>) -> H) -> Forwarded<H> {
-    Forwarded::new(s.controllers.clone(), here)
+fn forwarded<H>(s: &Services, local_handler: impl FnOnce(Arc<dyn Quorum>) -> H) -> Forwarded<H> {
+    Forwarded::new(s.controllers.clone(), local_handler)
 }
 
 /// Wraps a handler so that a revocation of access is answered only after it is backed up.
-fn backed_up<H>(s: &Services, inner: H) -> AwaitBackup<H> {
+fn awaiting_backup<H>(s: &Services, inner: H) -> AwaitBackup<H> {
     AwaitBackup { inner, config: s.config.clone(), image: s.image.clone(), confirm: s.confirm_backup.clone() }
 }
 
@@ -371,10 +371,10 @@ fn share_state<A: StateApi>(s: &Services) -> OnShareCoordinator<A> {
     OnShareCoordinator::new(s.share_states.clone())
 }
 
-fn own_config(s: &Services) -> BrokerConfigValidator {
+fn config_validator(s: &Services) -> BrokerConfigValidator {
     BrokerConfigValidator {
         image: s.image.clone(),
-        started_with: s.settings.clone(),
+        static_settings: s.settings.clone(),
         node_id: s.node_id,
         check_files: s.check_files.clone(),
     }
@@ -404,7 +404,7 @@ fn lines() -> Vec<ApiRegistration<Services>> {
         }),
         line(|s| offset_fetch::OffsetFetch {
             image: s.image.clone(),
-            log_ends: Arc::new(OffsetLookup::new(s)),
+            offset_lookup: Arc::new(OffsetLookup::new(s)),
             clock: s.clock.clone(),
             coordinators: s.coordinators.clone(),
         }),
@@ -438,13 +438,13 @@ fn lines() -> Vec<ApiRegistration<Services>> {
         line(|s| share_group_heartbeat::ShareGroupHeartbeat(ModernGroups::share(s))),
         line(|s| share_group_describe::ShareGroupDescribe(ModernGroups::share(s))),
         line(|s| share_fetch::ShareFetch {
-            parts: ShareServices::of(s),
+            services: ShareServices::of(s),
             max_bytes: usize::try_from(s.config.fetch_max_bytes).unwrap_or(0),
         }),
         line(|s| share_acknowledge::ShareAcknowledge(ShareServices::of(s))),
         line(|s| describe_share_group_offsets::DescribeShareGroupOffsets {
             groups: ModernGroups::share(s),
-            store: s.state_store.clone(),
+            state_client: s.state_store.clone(),
             log_ends: Arc::new(OffsetLookup::new(s)),
         }),
         line(|s| alter_share_group_offsets::AlterShareGroupOffsets(ModernGroups::share(s))),
@@ -460,13 +460,13 @@ fn lines() -> Vec<ApiRegistration<Services>> {
             let image = s.image.clone();
             let kraft_version = s.controllers.active.access().kraft_version.clone();
             let mut served = served();
-            served.retain(|api| is_on(s, api.key));
+            served.retain(|api| is_enabled(s, api.key));
             served.extend(all_served(private_lines()));
             api_versions::ApiVersions::new(&served, image, &s.cluster_id, s.node_id, kraft_version)
         }),
         line(|s| describe_acls::DescribeAcls { image: s.image.clone() }),
-        line(|s| backed_up(s, forwarded(s, create_acls::CreateAcls::new))),
-        line(|s| backed_up(s, forwarded(s, delete_acls::DeleteAcls::new))),
+        line(|s| awaiting_backup(s, forwarded(s, create_acls::CreateAcls::new))),
+        line(|s| awaiting_backup(s, forwarded(s, delete_acls::DeleteAcls::new))),
         line(|s| forwarded(s, create_topics::CreateTopics::new)),
         line(|s| {
             let enabled = s.config.new_topics.delete_topic_enable;
@@ -495,7 +495,7 @@ fn lines() -> Vec<ApiRegistration<Services>> {
         line(|s| list_transactions::ListTransactions { coordinators: s.transactions.clone() }),
         line(|s| init_producer_id::InitProducerId {
             coordinators: s.transactions.clone(),
-            ids: s.producer_ids.clone(),
+            producer_ids: s.producer_ids.clone(),
             blocks: ProducerIdBlocks::new(s),
         }),
         line(|s| describe_configs::DescribeConfigs {
@@ -512,7 +512,7 @@ fn lines() -> Vec<ApiRegistration<Services>> {
             incremental_alter_configs::IncrementalAlterConfigs::on_broker(
                 controller,
                 s.node_id,
-                own_config(s),
+                config_validator(s),
                 s.loggers.clone(),
             )
         }),
@@ -541,7 +541,7 @@ fn lines() -> Vec<ApiRegistration<Services>> {
         line(|s| push_telemetry::PushTelemetry { telemetry: telemetry(s), image: s.image.clone() }),
         line(|s| {
             let controller = forwarded(s, alter_configs::AlterConfigs::new);
-            alter_configs::AlterConfigsOnBroker { own: own_config(s), controller }
+            alter_configs::AlterConfigsOnBroker { validator: config_validator(s), controller }
         }),
         line(|s| forwarded(s, elect_leaders::ElectLeaders::new)),
         line(|s| alter_partition_reassignments::OnBroker {
@@ -554,7 +554,9 @@ fn lines() -> Vec<ApiRegistration<Services>> {
         line(|s| describe_client_quotas::DescribeClientQuotas { image: s.image.clone() }),
         line(|s| forwarded(s, alter_client_quotas::AlterClientQuotas::new)),
         line(|s| describe_user_scram_credentials::DescribeUserScramCredentials { image: s.image.clone() }),
-        line(|s| backed_up(s, forwarded(s, alter_user_scram_credentials::AlterUserScramCredentials::new))),
+        line(|s| {
+            awaiting_backup(s, forwarded(s, alter_user_scram_credentials::AlterUserScramCredentials::new))
+        }),
         line(tokens::<CreateDelegationTokenRequest>),
         line(tokens::<RenewDelegationTokenRequest>),
         line(tokens::<ExpireDelegationTokenRequest>),

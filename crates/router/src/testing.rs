@@ -30,7 +30,7 @@ use smallvec::SmallVec;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::{Handler, IntoFrame, MetadataLogView, Quorum, Reply, RequestContext, SnapshotPiece};
+use crate::{Handler, IntoFrame, MetadataLogView, Quorum, Reply, RequestContext, SnapshotChunk};
 
 /// A member of a quorum with prepared answers.
 pub(crate) struct FakeQuorum {
@@ -92,11 +92,11 @@ impl Quorum for FakeQuorum {
         }
     }
 
-    fn observer_fetched(&self, replica: NodeId, directory: Uuid, offset: Offset, _: Millis) {
+    fn record_observer_fetch(&self, replica: NodeId, directory: Uuid, offset: Offset, _: Millis) {
         self.observers.lock().push((replica, directory, offset));
     }
 
-    fn observer_asked(&self, _: NodeId, _: Millis) {}
+    fn record_observer_request(&self, _: NodeId, _: Millis) {}
 
     fn directory_id(&self) -> Uuid {
         Uuid::nil()
@@ -176,11 +176,11 @@ impl MetadataLogView for FakeLog {
         self.snapshots.iter().map(|(id, _)| *id).max()
     }
 
-    fn snapshot(&self, id: SnapshotId, position: u64, max_bytes: usize) -> io::Result<Option<SnapshotPiece>> {
+    fn snapshot(&self, id: SnapshotId, position: u64, max_bytes: usize) -> io::Result<Option<SnapshotChunk>> {
         Ok(self.snapshots.iter().find(|(known, _)| *known == id).map(|(_, bytes)| {
             let from = usize::try_from(position).map_or(bytes.len(), |at| at.min(bytes.len()));
             let to = from.saturating_add(max_bytes).min(bytes.len());
-            SnapshotPiece { size: bytes.len() as u64, bytes: bytes.slice(from..to) }
+            SnapshotChunk { size: bytes.len() as u64, bytes: bytes.slice(from..to) }
         }))
     }
 }

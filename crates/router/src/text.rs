@@ -21,7 +21,7 @@ pub(crate) fn shared(text: &StrBytes) -> Arc<str> {
 }
 
 /// Copies bytes of a request, so that the copy does not keep the request's frame in memory.
-pub(crate) fn owned(bytes: &Bytes) -> Bytes {
+pub(crate) fn copy_bytes(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 

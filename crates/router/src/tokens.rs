@@ -12,7 +12,7 @@ use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, IntoFrame, Quorum, Reply, RequestContext,
-    controller_request::{ControllerRequest, PendingChange, asker},
+    controller_request::{ControllerRequest, PendingChange, request_sender},
     controllers::Forwarded,
 };
 
@@ -75,11 +75,11 @@ where
         if let Some(refused) = check(ctx, &request) {
             return refused;
         }
-        let question = WithPrincipal { request: request.clone(), client: ctx.principal.clone() };
-        let question = WithSender { request: question, sender: asker(ctx) };
-        let answer = submit(&*self.quorum, question);
+        let command = WithPrincipal { request: request.clone(), client: ctx.principal.clone() };
+        let command = WithSender { request: command, sender: request_sender(ctx) };
+        let response_future = submit(&*self.quorum, command);
         let version = ctx.api_version;
-        PendingChange::new(answer.map_ok(move |response| R::strip_for_version(response, version)))
+        PendingChange::new(response_future.map_ok(move |response| R::strip_for_version(response, version)))
             .reply_to(request, version)
     }
 }
@@ -112,13 +112,13 @@ where
 /// True if the client has authenticated by some means other than a delegation token. Only such clients may
 /// use the token APIs.
 pub(crate) fn may_use_tokens(ctx: &RequestContext) -> bool {
-    let is_known = match ctx.protocol {
+    let is_authenticated = match ctx.protocol {
         Some(SecurityProtocol::Plaintext) => false,
         Some(SecurityProtocol::Ssl) => ctx.principal != Principal::anonymous(),
         // The forwarding node has checked the connection.
         Some(SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) | None => true,
     };
-    is_known && !ctx.principal.has_token
+    is_authenticated && !ctx.principal.has_token
 }
 
 #[cfg(test)]

@@ -21,8 +21,12 @@ pub struct RawRequest<'a>(pub(crate) &'a Bytes);
 impl RawRequest<'_> {
     /// Classifies a request by its number of entries. Use this only if each entry is cheap regardless of the
     /// node's state.
-    pub(crate) fn work_by_entries(self, few: u32) -> WorkClass {
-        if self.0.len() <= few as usize || self.is_small(few) { WorkClass::Quick } else { WorkClass::Large }
+    pub(crate) fn work_by_entries(self, max_entries: u32) -> WorkClass {
+        if self.0.len() <= max_entries as usize || self.is_small(max_entries) {
+            WorkClass::Quick
+        } else {
+            WorkClass::Large
+        }
     }
 
     /// Decodes the request if it is valid and has few entries. Also returns its version.
@@ -34,11 +38,11 @@ impl RawRequest<'_> {
 
     /// True if the request is valid, and has few entries and only short strings. The scan stops as soon as a
     /// limit is exceeded.
-    fn is_small(self, few: u32) -> bool {
+    fn is_small(self, max_entries: u32) -> bool {
         let limits = Limits {
-            max_elements: few,
-            max_numbers: few,
-            max_unknown_tags: few,
+            max_elements: max_entries,
+            max_numbers: max_entries,
+            max_unknown_tags: max_entries,
             max_string: SHORT_STRING,
             ..Limits::KAFKA
         };

@@ -40,13 +40,13 @@ impl WrongBrokerDetector {
 
     /// Records a response that contains the redirecting error `code`.
     #[cold]
-    pub(crate) fn count(&self, code: ErrorCode, response: &dyn AnyResponse) {
+    pub(crate) fn record_redirect(&self, code: ErrorCode, response: &dyn AnyResponse) {
         let image = self.replicas.image();
         let roles = match code {
             ErrorCode::NOT_COORDINATOR => vec![roles::coordinator(&image)],
             _ => roles::other_leaders(response, &image, self.replicas.node()),
         };
-        if self.streak.lock().refused(&roles, self.clock.ticks()) {
+        if self.streak.lock().record_errors(&roles, self.clock.ticks()) {
             self.are_persistent.store(true, Ordering::Relaxed);
         }
     }
@@ -59,6 +59,6 @@ impl WrongBrokerDetector {
 
 impl std::fmt::Debug for WrongBrokerDetector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Refusals").field(&self.streak).finish()
+        f.debug_tuple("WrongBrokerDetector").field(&self.streak).finish()
     }
 }

@@ -35,13 +35,13 @@ use crate::{
 const SLEEP: Duration = Duration::from_secs(3_600);
 
 /// The components of a broker to which images are applied.
-pub(crate) type ImageConsumers = (Arc<ReplicaManager>, BrokerCoordinators);
+pub(crate) type BrokerComponents = (Arc<ReplicaManager>, BrokerCoordinators);
 
 /// Applies metadata images in order.
 pub(crate) struct Applier {
     /// `None` on a node without the broker role.
-    consumers: Option<ImageConsumers>,
-    cell: Arc<ImageCell>,
+    broker_components: Option<BrokerComponents>,
+    applied: Arc<ImageCell>,
     /// This node's configuration according to the latest applied image.
     config: watch::Sender<Arc<BrokerConfig>>,
     pub(crate) deleted_topics: Arc<DeletedTopics>,
@@ -51,11 +51,11 @@ pub(crate) struct Applier {
     pub(crate) authorizer: Option<Arc<AuthorizerCell>>,
     pub(crate) quotas: Arc<Quotas>,
     /// The quorum waits for this lock, so its holder must not wait for a disk.
-    gate: Mutex<PublishState>,
+    publish_state: Mutex<PublishState>,
     /// Applies the images of a broker.
     thread: BackgroundThread,
-    /// The latest image, whether or not it has been applied, whereas `cell` holds the latest applied one. The
-    /// controller uses this one, because it must not wait for a broker in the same process.
+    /// The latest image, whether or not it has been applied, whereas `applied` holds the latest applied one.
+    /// The controller uses this one, because it must not wait for a broker in the same process.
     pub(crate) newest: Arc<ImageCell>,
     /// Identifies this run of the process in the controller's registration.
     pub(crate) incarnation: Uuid,
@@ -64,11 +64,11 @@ pub(crate) struct Applier {
 #[derive(Default)]
 struct PublishState {
     /// True once images may be applied.
-    open: bool,
+    may_apply: bool,
     /// True once this node's settings have passed the check against those of the restored cluster.
     restore_settings_checked: bool,
     /// Tells whether the authorizer may use the ACLs of the images.
-    completeness: AclReadiness,
+    acl_readiness: AclReadiness,
     /// The ACLs that the authorizer has.
     acls: Option<Arc<BTreeMap<Uuid, AccessControlEntryRecord>>>,
     /// The records from which the current quotas were built.
@@ -77,26 +77,26 @@ struct PublishState {
 
 impl Applier {
     pub(crate) fn new(
-        followers: Option<ImageConsumers>,
-        cell: Arc<ImageCell>,
+        broker_components: Option<BrokerComponents>,
+        applied: Arc<ImageCell>,
         config: Arc<BrokerConfig>,
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
         // A node without replicas can apply images at once.
-        let gate = PublishState { open: followers.is_none(), ..PublishState::default() };
+        let state = PublishState { may_apply: broker_components.is_none(), ..PublishState::default() };
         let authorizer = authorizer(&config);
         let quotas = Arc::new(settings::quotas(&config));
         Arc::new(Self {
-            consumers: followers,
-            cell,
+            broker_components,
+            applied,
             config: watch::Sender::new(config),
             deleted_topics: Arc::default(),
             clock,
             metrics,
             authorizer,
             quotas,
-            gate: Mutex::new(gate),
+            publish_state: Mutex::new(state),
             thread: BackgroundThread::default(),
             newest: Arc::default(),
             incarnation: incarnation_id(),
@@ -111,20 +111,20 @@ impl Applier {
     /// Accepts a new image without blocking on disk I/O. New ACLs and quotas take effect immediately, because
     /// a controller needs them before the broker in this process is registered.
     pub(crate) fn publish(&self, image: Arc<Image>) {
-        let mut gate = self.gate.lock();
-        if !gate.restore_settings_checked && restored::AT.is_set(image.configs.broker_default()) {
+        let mut state = self.publish_state.lock();
+        if !state.restore_settings_checked && restored::AT.is_set(image.configs.broker_default()) {
             let config = self.config.borrow().clone();
             join_check::check_start(&config, &image).unwrap_or_else(|why| halt(&why));
-            gate.restore_settings_checked = true;
+            state.restore_settings_checked = true;
         }
-        gate.completeness.observe(&image, self.is_registered_controller(&image));
-        self.update_acls(&mut gate, &image);
+        state.acl_readiness.observe(&image, self.is_registered_controller(&image));
+        self.update_acls(&mut state, &image);
         let quotas = &image.security.quotas;
-        if !Arc::ptr_eq(&gate.quotas, quotas) {
+        if !Arc::ptr_eq(&state.quotas, quotas) {
             self.quotas.update(quotas.values());
-            gate.quotas = quotas.clone();
+            state.quotas = quotas.clone();
         }
-        if gate.open {
+        if state.may_apply {
             // Count here, where no image is skipped. Across skipped images, a clean election can look
             // unclean.
             let changed = TopicsDelta::between(&self.newest.load(), &image).changed;
@@ -132,7 +132,7 @@ impl Applier {
                 .unclean_elections
                 .add(changed.iter().map(|(old, new)| unclean_elections(old, new)).sum());
         }
-        if self.consumers.is_none() {
+        if self.broker_components.is_none() {
             self.apply(&image);
         }
         self.newest.publish(image);
@@ -153,13 +153,13 @@ impl Applier {
     /// The thread that applies later images cannot be spawned.
     pub(crate) fn start_applying(self: &Arc<Self>) -> io::Result<()> {
         self.mark_caught_up();
-        self.gate.lock().open = true;
+        self.publish_state.lock().may_apply = true;
         self.apply(&self.newest.get());
         let applier = Arc::clone(self);
         self.thread.start("metadata-apply", move || {
             while applier.thread.alarm.sleep(SLEEP) {
                 let newest = applier.newest.get();
-                if !Arc::ptr_eq(&newest, &applier.cell.load()) {
+                if !Arc::ptr_eq(&newest, &applier.applied.load()) {
                     applier.apply(&newest);
                 }
             }
@@ -174,9 +174,9 @@ impl Applier {
     /// Records that the latest image contains everything that was committed before this process started, so
     /// that the authorizer can begin to use its ACLs.
     pub(crate) fn mark_caught_up(&self) {
-        let mut gate = self.gate.lock();
-        gate.completeness.caught_up();
-        self.update_acls(&mut gate, &self.newest.get());
+        let mut state = self.publish_state.lock();
+        state.acl_readiness.mark_caught_up();
+        self.update_acls(&mut state, &self.newest.get());
     }
 
     /// True if the image contains the controller registration of this run of the process.
@@ -186,15 +186,15 @@ impl Applier {
     }
 
     /// Rebuilds the authorizer if the ACLs of the image are complete and have changed.
-    fn update_acls(&self, gate: &mut PublishState, image: &Image) {
+    fn update_acls(&self, state: &mut PublishState, image: &Image) {
         let acls = &image.security.acls;
-        if let Some(cell) = &self.authorizer
-            && gate.completeness.is_complete(image)
-            && gate.acls.as_ref().is_none_or(|known| !Arc::ptr_eq(known, acls))
+        if let Some(authorizer) = &self.authorizer
+            && state.acl_readiness.is_complete(image)
+            && state.acls.as_ref().is_none_or(|known| !Arc::ptr_eq(known, acls))
         {
-            let options = cell.load().options().clone();
-            cell.store(Arc::new(Authorizer::new(options, acls.values().cloned())));
-            gate.acls = Some(acls.clone());
+            let options = authorizer.load().options().clone();
+            authorizer.store(Arc::new(Authorizer::new(options, acls.values().cloned())));
+            state.acls = Some(acls.clone());
         }
     }
 
@@ -203,7 +203,7 @@ impl Applier {
     fn apply(&self, image: &Arc<Image>) {
         let before = self.config.borrow().clone();
         let config = before.reconfigure(image.configs.broker_default(), image.configs.broker(before.node_id));
-        if let Some((replicas, coordinators)) = &self.consumers {
+        if let Some((replicas, coordinators)) = &self.broker_components {
             replicas.apply_image(image, &config);
             if !Arc::ptr_eq(&before, &config) {
                 coordinators.reconfigure(&config);
@@ -212,10 +212,10 @@ impl Applier {
         }
         // The names of deleted topics must be added before the image is published, because a handler that
         // does not find a topic id in the image looks for the name in `deleted_topics`.
-        let delta = TopicsDelta::between(&self.cell.load(), image);
+        let delta = TopicsDelta::between(&self.applied.load(), image);
         // Log nothing for the first image after startup, whose replicas the broker already had.
-        if self.consumers.is_some()
-            && self.cell.load().position.offset >= 0
+        if self.broker_components.is_some()
+            && self.applied.load().position.offset >= 0
             && let Some(line) = replicas::describe(config.node_id, &delta)
         {
             tracing::info!("{line}");
@@ -224,17 +224,17 @@ impl Applier {
         if !deleted.is_empty() {
             self.deleted_topics.add(deleted.iter().map(|topic| &topic.name), self.clock.ticks());
         }
-        dynamic_configs::report_outdated(&self.cell.load(), image);
-        dynamic_configs::report_missing_store(&config, &self.cell.load(), image);
+        dynamic_configs::report_outdated(&self.applied.load(), image);
+        dynamic_configs::report_missing_store(&config, &self.applied.load(), image);
         if !Arc::ptr_eq(&before, &config) {
             dynamic_configs::report(&config, &before);
-            if dynamic_configs::has_elr(image) && !dynamic_configs::has_elr(&self.cell.load()) {
+            if dynamic_configs::has_elr(image) && !dynamic_configs::has_elr(&self.applied.load()) {
                 dynamic_configs::report_lower_minimum(&config, &before);
             }
             self.config.send_replace(config);
         }
         // This comes last, because publishing releases the response to the request that made the change.
-        self.cell.publish(image.clone());
+        self.applied.publish(image.clone());
     }
 }
 
@@ -412,8 +412,8 @@ mod tests {
         let coordinators =
             BrokerCoordinators::start(&config, &replicas, &clock, ottla_net::peer::PeerOptions::default());
         let cell = Arc::new(ImageCell::default());
-        let followers = Some((replicas.clone(), coordinators));
-        let applier = Applier::new(followers, cell.clone(), config, clock, Arc::default());
+        let broker_components = Some((replicas.clone(), coordinators));
+        let applier = Applier::new(broker_components, cell.clone(), config, clock, Arc::default());
 
         applier.publish(Arc::new(before_restart()));
         let waiting = tokio::spawn({

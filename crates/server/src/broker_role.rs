@@ -78,7 +78,7 @@ impl LoadedBroker {
 
 /// A registered and unfenced broker.
 pub(crate) struct BrokerRole {
-    parts: LoadedBroker,
+    loaded: LoadedBroker,
     registration: Registration,
     bound: Vec<BoundListener>,
     /// The endpoints that are registered with the controller.
@@ -95,7 +95,7 @@ pub(crate) struct ServingBroker {
     services: Vec<Task>,
     /// The health checks of other brokers. They keep running during the controlled shutdown, because clients
     /// are still served then.
-    neighbours: Task,
+    neighbor_checks: Task,
     /// Also keeps running during the controlled shutdown.
     pub(crate) registry: SchemaRegistry,
     _connections: ConnectionLimiter,
@@ -105,27 +105,27 @@ impl BrokerRole {
     /// Registers the broker, applies the metadata up to this registration, and waits until the broker is
     /// unfenced.
     pub(crate) async fn join(
-        parts: LoadedBroker,
+        loaded: LoadedBroker,
         node: &NodeContext,
         dirs: &OpenDirs,
         bound: Vec<BoundListener>,
         controller: &ActiveController,
     ) -> Result<Self> {
         let NodeContext { config, cluster_id, applier, image, security, .. } = node;
-        let tiering = start_tiering(node, &parts.replicas, controller)?;
-        replication::start(node, &parts.replicas, controller.clone());
-        let links = RegistrationContext {
+        let tiering = start_tiering(node, &loaded.replicas, controller)?;
+        replication::start(node, &loaded.replicas, controller.clone());
+        let context = RegistrationContext {
             controller: controller.clone(),
             image: image.clone(),
-            replicas: parts.replicas.clone(),
+            replicas: loaded.replicas.clone(),
         };
         let advertised = endpoints::of_broker(config, &endpoints::ports(&bound));
         let listeners = advertised.clone();
         let incarnation = incarnation_id();
         let request =
-            registration::request(config, &dirs.all, &parts.replicas, listeners, cluster_id, incarnation);
-        let registration = registration::register(config, request, links).await?;
-        parts.replicas.set_broker_epoch(registration.epoch());
+            registration::request(config, &dirs.all, &loaded.replicas, listeners, cluster_id, incarnation);
+        let registration = registration::register(config, request, context).await?;
+        loaded.replicas.set_broker_epoch(registration.epoch());
         applier.wait_for_registration(config.node_id, registration.epoch()).await;
         dynamic_configs::check(config, &applier.newest.get()).map_err(anyhow::Error::msg)?;
         node.network_watch.check_clock(controller).await;
@@ -139,9 +139,9 @@ impl BrokerRole {
         security.update(current).await;
         // The controller must know the replicas' log directories before the broker is unfenced. Otherwise it
         // could not re-elect a replica that was offline.
-        let _ = tokio::time::timeout(DIR_ASSIGNMENT_TIMEOUT, parts.replicas.dirs_assigned()).await;
+        let _ = tokio::time::timeout(DIR_ASSIGNMENT_TIMEOUT, loaded.replicas.dirs_assigned()).await;
         registration.unfence().await;
-        Ok(Self { parts, registration, bound, advertised, tiering })
+        Ok(Self { loaded, registration, bound, advertised, tiering })
     }
 
     /// Accepts connections and sends heartbeats. With a `registry_port`, it also starts the schema registry.
@@ -153,24 +153,26 @@ impl BrokerRole {
     ) -> ServingBroker {
         let NodeContext { config, settings, cluster_id, image, applier, clock, exporter, security, .. } =
             node.clone();
-        let LoadedBroker { replicas, coordinators } = &self.parts;
+        let LoadedBroker { replicas, coordinators } = &self.loaded;
         let dirs =
             DirWatch::new(replicas.clone(), &config, &settings, absolute(&config.dirs.metadata_log_dir));
-        let between = config.listeners.to_brokers.as_str();
-        let neighbours = neighbors::start(config.node_id, between, node.peers(), &node.health);
+        let inter_broker_listener = config.listeners.to_brokers.as_str();
+        let neighbor_checks =
+            neighbors::start(config.node_id, inter_broker_listener, node.peers(), &node.health);
         // Client metrics are only exposed over HTTP, so they are not collected without the HTTP server.
         let telemetry = config.http_address.as_ref().filter(|address| !address.is_empty()).map(|_| {
             let max_bytes = usize::try_from(config.telemetry_max_bytes).unwrap_or(0);
             Telemetry::new(max_bytes, random())
         });
         coordinators.dead_letters.create_topics_with(controller.clone());
-        let controllers =
+        let forwarder =
             ControllerForwarder::new(controller.clone(), &config, settings::internal_topics(&config));
-        let controllers = Arc::new(controllers);
-        controllers.create_topic_for(&coordinators.all.state_store);
-        let ceilings = IdCeilings::new(&config, self.tiering.clone(), image.clone()).map(Arc::new);
-        let registry = schema_registry::start(node, &self.parts, controller, ceilings.clone(), registry_port);
-        let (mirrors, mirroring) = self.start_mirrors(node, controller, controllers.clone());
+        let forwarder = Arc::new(forwarder);
+        forwarder.create_topic_for(&coordinators.all.share_state_client);
+        let schema_id_ceilings = IdCeilings::new(&config, self.tiering.clone(), image.clone()).map(Arc::new);
+        let registry =
+            schema_registry::start(node, &self.loaded, controller, schema_id_ceilings.clone(), registry_port);
+        let (mirrors, mirroring) = self.start_mirrors(node, controller, forwarder.clone());
         let services = Services {
             node_id: config.node_id,
             cluster_id,
@@ -185,10 +187,10 @@ impl BrokerRole {
             coordinators: coordinators.all.groups.clone(),
             transactions: coordinators.all.transactions.clone(),
             share_states: coordinators.all.share_states.clone(),
-            state_store: coordinators.all.state_store.clone(),
+            state_store: coordinators.all.share_state_client.clone(),
             deliveries: coordinators.deliveries.clone(),
             producer_ids: coordinators.all.producer_ids.clone(),
-            controllers,
+            controllers: forwarder,
             peers: node.peers(),
             health: node.health.clone(),
             deleted_topics: applier.deleted_topics.clone(),
@@ -215,7 +217,7 @@ impl BrokerRole {
             &coordinators.deliveries,
             Deliveries::session_bytes,
         );
-        metrics.memory.add(MemoryPool::Queues.name(), &coordinators.deliveries, Deliveries::queue_bytes);
+        metrics.memory.add(MemoryPool::ShareGroups.name(), &coordinators.deliveries, Deliveries::queue_bytes);
         exporter.register_broker(Broker {
             epoch: self.registration.epoch(),
             replicas: replicas.clone(),
@@ -223,20 +225,20 @@ impl BrokerRole {
             transactions: coordinators.all.transactions.clone(),
             share_states: coordinators.all.share_states.clone(),
             deliveries: coordinators.deliveries.clone(),
-            leaders: LeaderOffsetClient::new(replicas.clone(), node.peers(), between),
+            leaders: LeaderOffsetClient::new(replicas.clone(), node.peers(), inter_broker_listener),
             connections: admission.clone(),
             quotas: applier.quotas.clone(),
             telemetry,
             tiering: self.tiering.clone(),
         });
         let server = node.server(router, admission, listeners::limits(&config), BufferPoolOwner::Broker);
-        let links = listeners::ListenerContext {
+        let context = listeners::ListenerContext {
             configs: applier.config(),
             security,
             registration: self.registration.clone(),
             advertised: std::mem::take(&mut self.advertised),
         };
-        let listeners = OpenListeners::serve(server, std::mem::take(&mut self.bound), links);
+        let listeners = OpenListeners::serve(server, std::mem::take(&mut self.bound), context);
         let interval = millis(config.broker_heartbeat_interval_ms);
         let heartbeats = self.registration.clone().start_heartbeats(interval, dirs);
         let connectivity = connectivity::start(ConnectivityContext {
@@ -247,18 +249,29 @@ impl BrokerRole {
             quorum: controller.access().quorum.clone(),
             end_requests: listeners.waiting_connection_closer(),
         });
-        let mut services =
-            vec![heartbeats, connectivity, mirroring, self.start_balancer(node, controller, between)];
+        let mut services = vec![
+            heartbeats,
+            connectivity,
+            mirroring,
+            self.start_balancer(node, controller, inter_broker_listener),
+        ];
         services.extend(self.start_backups(node, controller));
         services.extend(self.start_compacted_backups(node));
-        services.extend(ceilings.and_then(|it| it.start(millis(config.remote.task_interval_ms))));
-        ServingBroker { role: self, listeners, services, neighbours, registry, _connections: connections }
+        services.extend(schema_id_ceilings.and_then(|it| it.start(millis(config.remote.task_interval_ms))));
+        ServingBroker {
+            role: self,
+            listeners,
+            services,
+            neighbor_checks,
+            registry,
+            _connections: connections,
+        }
     }
 
     /// Starts the balancer, which connects to brokers through `listener`. It is idle until
     /// `ottla.balance.enable` is set.
     fn start_balancer(&self, node: &NodeContext, controller: &ActiveController, listener: &str) -> Task {
-        let replicas = self.parts.replicas.clone();
+        let replicas = self.loaded.replicas.clone();
         ottla_balancer_manager::start(BalancerContext {
             node_id: node.config.node_id,
             has_session: Arc::new(move || replicas.has_session()),
@@ -277,16 +290,16 @@ impl BrokerRole {
         &self,
         node: &NodeContext,
         controller: &ActiveController,
-        controllers: Arc<ControllerForwarder>,
+        forwarder: Arc<ControllerForwarder>,
     ) -> (Arc<Mirrors>, Task) {
         let (mirrors, task) = Mirrors::start(MirrorContext {
             cluster_id: node.cluster_id.clone(),
             image: node.image.clone(),
-            replicas: self.parts.replicas.clone(),
-            groups: self.parts.coordinators.all.groups.clone(),
+            replicas: self.loaded.replicas.clone(),
+            groups: self.loaded.coordinators.all.groups.clone(),
             create_offsets_topic: Box::new(move || {
-                let controllers = controllers.clone();
-                Box::pin(async move { controllers.create_internal(OFFSETS_TOPIC).await })
+                let forwarder = forwarder.clone();
+                Box::pin(async move { forwarder.create_internal(OFFSETS_TOPIC).await })
             }),
             controller: controller.clone(),
             peers: node.peers(),
@@ -302,7 +315,7 @@ impl BrokerRole {
         let tiering = self.tiering.clone().filter(|tiering| !tiering.owner().is_restore_test())?;
         Some(ottla_backup::start_compacted(CompactedDependencies {
             tiering,
-            replicas: self.parts.replicas.clone(),
+            replicas: self.loaded.replicas.clone(),
             counts: node.exporter.add_source(),
             clock: node.clock.clone(),
         }))
@@ -316,10 +329,10 @@ impl BrokerRole {
             bucket: tiering.bucket().clone(),
             owner: tiering.owner().clone(),
             cluster_id: node.cluster_id.clone(),
-            replicas: self.parts.replicas.clone(),
-            groups: self.parts.coordinators.all.groups.clone(),
+            replicas: self.loaded.replicas.clone(),
+            groups: self.loaded.coordinators.all.groups.clone(),
             image: node.image.clone(),
-            share_states: self.parts.coordinators.all.state_store.clone(),
+            share_states: self.loaded.coordinators.all.share_state_client.clone(),
             controller: controller.clone(),
             counts,
             clock: node.clock.clone(),
@@ -337,16 +350,17 @@ fn start_tiering(
     let Some(store) = &config.remote.store else { return Ok(None) };
     // This broker only has credentials for the inter-broker listener, so it cannot use a listener with a
     // different security protocol.
-    let between = config.listeners.to_brokers.as_str();
-    let fits = |name: &&str| config.listeners.protocol(name) == config.listeners.protocol(between);
-    let listener = config.remote.metadata_listener.as_deref().filter(fits).unwrap_or(between);
+    let inter_broker_listener = config.listeners.to_brokers.as_str();
+    let fits =
+        |name: &&str| config.listeners.protocol(name) == config.listeners.protocol(inter_broker_listener);
+    let listener = config.remote.metadata_listener.as_deref().filter(fits).unwrap_or(inter_broker_listener);
     if let Some(ignored) = config.remote.metadata_listener.as_deref().filter(|name| *name != listener) {
         tracing::warn!(
-            "remote.log.metadata.manager.listener.name={ignored} is ignored, and {between} is used. \
-             Remove the setting, or name a listener with the security protocol of {between}"
+            "remote.log.metadata.manager.listener.name={ignored} is ignored, and {inter_broker_listener} is used. \
+             Remove the setting, or name a listener with the security protocol of {inter_broker_listener}"
         );
     }
-    let parts = TieringDependencies {
+    let dependencies = TieringDependencies {
         cluster_id: node.cluster_id.clone(),
         replicas: replicas.clone(),
         image: image.clone(),
@@ -357,7 +371,7 @@ fn start_tiering(
         clock: clock.clone(),
         random: random(),
     };
-    let tiering = Tiering::start(store, parts).context("Starting tiered storage")?;
+    let tiering = Tiering::start(store, dependencies).context("Starting tiered storage")?;
     memory::report_tiering(&node.exporter.metrics().memory, &tiering);
     Ok(Some(tiering))
 }
@@ -367,19 +381,19 @@ impl ServingBroker {
     /// closes coordinators and logs.
     pub(crate) async fn stop(self, node: &NodeContext) -> Result<()> {
         drop(self.services);
-        let BrokerRole { parts, registration, tiering, .. } = self.role;
+        let BrokerRole { loaded, registration, tiering, .. } = self.role;
         if node.config.controlled_shutdown_enable {
             registration.controlled_shutdown().await;
         }
-        drop(self.neighbours);
+        drop(self.neighbor_checks);
         drop(self.registry);
         self.listeners.stop().await;
         if let Some(tiering) = tiering {
             tiering.stop().await;
         }
-        parts.coordinators.close();
+        loaded.coordinators.close();
         let epoch = registration.epoch();
-        let closed = tokio::task::spawn_blocking(move || parts.replicas.close(epoch));
+        let closed = tokio::task::spawn_blocking(move || loaded.replicas.close(epoch));
         closed.await.context("Closing the logs failed")?.context("A log was not closed cleanly")
     }
 }

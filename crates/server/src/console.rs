@@ -31,7 +31,7 @@ use crate::{node::NodeContext, random::random};
 const DECISIONS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the dependencies of the console, or `None` if it is disabled. `bound` are the broker's listeners.
-pub(crate) fn parts(node: &NodeContext, bound: &[BoundListener]) -> Option<ConsoleDependencies> {
+pub(crate) fn dependencies(node: &NodeContext, bound: &[BoundListener]) -> Option<ConsoleDependencies> {
     let NodeContext { config, image, applier, clock, security, exporter, cluster_id, .. } = node;
     let counts = exporter.add_source();
     if !config.console.is_on {
@@ -52,7 +52,7 @@ pub(crate) fn parts(node: &NodeContext, bound: &[BoundListener]) -> Option<Conso
         own_socket: own.map(reachable),
         peers: node.peers(),
         tls: config.console.has_tls.then(|| security.tls(ottla_config::ConsoleConfig::LISTENER)).flatten(),
-        gate: node.gate(ottla_console::site(config), node.password_check()),
+        authenticator: node.site_authenticator(ottla_console::site(config), node.password_check()),
         counts,
         metrics: exporter.metrics().clone(),
         clock: clock.clone(),
@@ -61,10 +61,10 @@ pub(crate) fn parts(node: &NodeContext, bound: &[BoundListener]) -> Option<Conso
 }
 
 /// Starts the console, and the recording of the metrics history that its charts show.
-pub(crate) async fn start(parts: ConsoleDependencies, exporter: &Arc<Exporter>) -> Option<Console> {
+pub(crate) async fn start(dependencies: ConsoleDependencies, exporter: &Arc<Exporter>) -> Option<Console> {
     // The console of another node shows this history, too.
     exporter.start_history();
-    Console::start(parts).await
+    Console::start(dependencies).await
 }
 
 /// Returns the address at which this machine reaches a listener.
@@ -89,10 +89,10 @@ pub(crate) fn reporter(exporter: &Arc<Exporter>, controller: Option<ActiveContro
             if let Some(controller) = controller
                 && request.parts & section::DECISIONS != 0
             {
-                let asked =
+                let query =
                     controller.send_with_retries(DecisionsQuery(std::mem::take(&mut report.decisions)));
                 report.decisions =
-                    timeout(DECISIONS_TIMEOUT, asked).await.ok().and_then(Result::ok).unwrap_or_default();
+                    timeout(DECISIONS_TIMEOUT, query).await.ok().and_then(Result::ok).unwrap_or_default();
             }
             report
         })
@@ -120,7 +120,7 @@ impl ActiveControllerCall for DecisionsQuery {
 
     async fn send_remote(&self, peer: &Peer) -> Result<Result<Self::Response, ErrorCode>, PeerError> {
         let request = |_| OttlaReportRequest { parts: section::DECISIONS, ..Default::default() };
-        let (_, answer) = peer.request_within(DECISIONS_TIMEOUT, 0..=0, request).await?;
-        Ok(Ok(serde_json::from_slice::<Report>(&answer.report).unwrap_or_default().decisions))
+        let (_, response) = peer.request_within(DECISIONS_TIMEOUT, 0..=0, request).await?;
+        Ok(Ok(serde_json::from_slice::<Report>(&response.report).unwrap_or_default().decisions))
     }
 }

@@ -45,7 +45,7 @@ impl ControllerRole {
                 info!("The controller listens on {address} (listener {})", one.name());
             }
         }
-        let presence = BrokerLossDetector::new(
+        let loss_detector = BrokerLossDetector::new(
             &config,
             quorum.handle.clone(),
             image.clone(),
@@ -63,7 +63,7 @@ impl ControllerRole {
             raft_sender,
             metadata_log: Arc::new(log),
             clock: clock.clone(),
-            broker_connections: presence.clone(),
+            broker_connections: loss_detector.clone(),
             confirm_backup: node.confirm_backup(None),
             loggers: logging::loggers(),
             network_watch: node.network_watch.clone(),
@@ -89,7 +89,8 @@ impl ControllerRole {
             listeners::controller_limits(&config),
             BufferPoolOwner::Controller,
         );
-        let server = server.on_close(Arc::new(move |connection| presence.closed(connection)));
+        let server =
+            server.on_close(Arc::new(move |connection| loss_detector.on_connection_closed(connection)));
         bound.into_iter().for_each(|bound| server.open(bound));
         Self { quorum, server, _connections: connections }
     }

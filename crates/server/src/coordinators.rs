@@ -33,7 +33,7 @@ impl BrokerCoordinators {
         let dead_letters = Arc::new(DeadLetterWriter::new(replicas.clone(), peers.clone(), clock.clone()));
         let deliveries = Deliveries::new(DeliveryDependencies {
             replicas: replicas.clone(),
-            state_store: all.state_store.clone(),
+            state_store: all.share_state_client.clone(),
             groups: all.groups.clone(),
             dead_letters: dead_letters.clone(),
             clock: clock.clone(),

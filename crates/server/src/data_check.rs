@@ -65,30 +65,34 @@ pub fn run(args: &ServeArgs, environment: &[(String, String)], clock: &Arc<dyn C
         Ok(inspected) => inspected,
         Err(unreadable) => return ottla_tools::print("", &format!("{unreadable}\n"), 1),
     };
-    let fixed = &loaded.broker;
-    let mut found = Findings {
+    let static_config = &loaded.broker;
+    let mut findings = Findings {
         errors: config_errors(&loaded, errors),
         warnings: loaded.warnings.clone(),
         is_from_kafka_3: false,
     };
-    found.ok_or_record(fixed.memory.check());
-    found.ok_or_record(cli::check_store(&loaded));
+    findings.ok_or_record(static_config.memory.check());
+    findings.ok_or_record(cli::check_store(&loaded));
     let cluster_id = environment.iter().find(|(name, _)| name == "CLUSTER_ID").map(|(_, id)| id.as_str());
-    let special = corruption::special_files(fixed);
+    let special = corruption::special_files(static_config);
     let mut logs = 0;
     // Reading a special file such as a FIFO could block forever.
     if special.is_empty() {
         // `true` checks as startup does, which skips the certificates if the node has data. They are checked
         // below, with the dynamic configs applied.
-        found.ok_or_record(cli::check_security(&loaded, environment, clock, true));
-        found.errors.extend(storage_tool::identity_problems(fixed, args.formats_at_start(), cluster_id));
-        let current = metadata::check(fixed, &mut found);
-        found.ok_or_record(Security::new(&current, fixed, clock));
-        logs = check_segments(fixed, &mut found);
+        findings.ok_or_record(cli::check_security(&loaded, environment, clock, true));
+        findings.errors.extend(storage_tool::identity_problems(
+            static_config,
+            args.formats_at_start(),
+            cluster_id,
+        ));
+        let current = metadata::check(static_config, &mut findings);
+        findings.ok_or_record(Security::new(&current, static_config, clock));
+        logs = check_segments(static_config, &mut findings);
     }
-    found.errors.extend(special);
+    findings.errors.extend(special);
 
-    let Findings { errors, warnings, is_from_kafka_3 } = found;
+    let Findings { errors, warnings, is_from_kafka_3 } = findings;
     let mut text = if is_from_kafka_3 { OLD_CLIENTS.to_owned() } else { String::new() };
     text.extend(warnings.iter().map(|warning| format!("WARN {warning}\n")));
     text.extend(errors.iter().map(|error| format!("ERROR {error}\n")));
@@ -119,27 +123,29 @@ fn config_errors(loaded: &LoadedConfig, mut errors: Vec<ConfigError>) -> Vec<Str
 }
 
 /// Checks all logs for corruption and old message formats. Returns the number of logs.
-fn check_segments(config: &BrokerConfig, found: &mut Findings) -> usize {
+fn check_segments(config: &BrokerConfig, findings: &mut Findings) -> usize {
     let mut logs = Vec::new();
     for dir in config.dirs.log_dirs.iter().map(Path::new) {
-        let partitions = found.ok_or_record(inspect::list_logs(dir)).unwrap_or_default();
+        let partitions = findings.ok_or_record(inspect::list_logs(dir)).unwrap_or_default();
         for partition in partitions.iter().filter(|partition| &*partition.topic != METADATA_TOPIC) {
             let path = dir.join(partition.to_string());
-            found.ok_or_record(corruption::check_topic_id(&path));
-            logs.extend(found.ok_or_record(inspect::list_segments(&path)).map(|segments| (path, segments)));
+            findings.ok_or_record(corruption::check_topic_id(&path));
+            logs.extend(
+                findings.ok_or_record(inspect::list_segments(&path)).map(|segments| (path, segments)),
+            );
         }
     }
     let style = ProgressStyle::with_template("Reading segments {wide_bar} {bytes}/{total_bytes}, {eta} left");
     let total = logs.iter().flat_map(|(_, segments)| segments).map(|segment| segment.size).sum();
     let bar = ProgressBar::new(total).with_style(style.expect("the template is valid"));
     for (path, segments) in &logs {
-        let read = read_log(segments, &bar, &mut found.errors);
-        let Some(last) = found.ok_or_record(read).flatten() else { continue };
-        let records = match segments.get(last + 1) {
+        let read = read_log(segments, &bar, &mut findings.errors);
+        let Some(last_old_format) = findings.ok_or_record(read).flatten() else { continue };
+        let records = match segments.get(last_old_format + 1) {
             Some(next) => format!("this partition's records before offset {}", next.base),
             None => "all records of this partition".to_owned(),
         };
-        found.errors.push(format!(
+        findings.errors.push(format!(
             "{} has messages in a format older than 2, so the partition would stay offline. While Kafka runs, \
              copy the records that you need to a new topic. Then delete the old topic, or {records}",
             path.display()
@@ -156,16 +162,16 @@ fn read_log(
     bar: &ProgressBar,
     errors: &mut Vec<String>,
 ) -> Result<Option<usize>, StorageError> {
-    let mut last = None;
+    let mut last_old_format = None;
     for (at, segment) in segments.iter().enumerate() {
         // Only the tail is of interest, so the batches are dropped.
-        let rest = corruption::read(segment, at + 1 == segments.len(), &mut drop)?;
-        if rest != SegmentTail::Clean && segment.has_old_format()? {
-            last = Some(at);
-        } else if let SegmentTail::Corrupt(position) = rest {
+        let tail = corruption::read(segment, at + 1 == segments.len(), &mut drop)?;
+        if tail != SegmentTail::Clean && segment.has_old_format()? {
+            last_old_format = Some(at);
+        } else if let SegmentTail::Corrupt(position) = tail {
             errors.push(corruption::describe(segment, position));
         }
         bar.inc(segment.size);
     }
-    Ok(last)
+    Ok(last_old_format)
 }

@@ -11,11 +11,11 @@ use ottla_metadata::{Configs, Image, ResourceType};
 use ottla_raft::{MetadataLog as _, RaftError, SegmentLog, checkpoint};
 use tracing::{error, warn};
 
-/// Returns the static configuration `fixed` with the dynamic configs that `log` has for this node.
+/// Returns the static configuration `static_config` with the dynamic configs that `log` has for this node.
 ///
 /// The last records of the log may be uncommitted. If the controllers replace them, this node picks up the
 /// change later.
-pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
+pub(crate) fn apply(static_config: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
     let mut configs = Configs::default();
     if let Err(error) = read(log, &mut configs) {
         // A warning is enough, because the code that replays the log later repairs it or reports the
@@ -26,12 +26,12 @@ pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
         );
     }
     let cluster = configs.broker_default();
-    let own = configs.broker(fixed.node_id);
+    let own = configs.broker(static_config.node_id);
     if cluster.is_empty() && own.is_empty() {
-        return fixed.clone();
+        return static_config.clone();
     }
-    let config = fixed.with_dynamic_configs(cluster, own);
-    report(&config, fixed);
+    let config = static_config.with_dynamic_configs(cluster, own);
+    report(&config, static_config);
     config
 }
 
@@ -109,7 +109,7 @@ pub(crate) fn outdated(before: &Image, image: &Image, max_names: usize) -> Vec<S
         return Vec::new();
     }
     // Thousands of topics may have the same problem with a config, so they share one line.
-    let mut found: BTreeMap<(&str, String), Vec<String>> = BTreeMap::new();
+    let mut resources_by_problem: BTreeMap<(&str, String), Vec<String>> = BTreeMap::new();
     for (resource, values) in image.configs.iter() {
         let old = before.configs.get(resource);
         if Arc::ptr_eq(old, values) {
@@ -131,12 +131,15 @@ pub(crate) fn outdated(before: &Image, image: &Image, max_names: usize) -> Vec<S
                 _ => break,
             };
             if let Some(problem) = problem {
-                found.entry((key, problem)).or_default().push(format!("{kind}{}", resource.name));
+                resources_by_problem
+                    .entry((key, problem))
+                    .or_default()
+                    .push(format!("{kind}{}", resource.name));
             }
         }
     }
     let mut lines = Vec::new();
-    for ((key, problem), all) in found {
+    for ((key, problem), all) in resources_by_problem {
         let (named, others) = all.split_at(max_names.min(all.len()));
         let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
         let names = named.join(", ") + &others;
@@ -299,12 +302,12 @@ mod tests {
         checkpoint::write(&log.path(), id, &snapshot).expect("written");
         let new = [set("1", "listeners", "PLAINTEXT://:5,C://:6"), set("2", "message.max.bytes", "3")];
         log.append(&[batch(2, &new)]).expect("appended");
-        let fixed = load(&Default::default()).expect("valid").broker;
-        let config = apply(&fixed, &log);
+        let static_config = load(&Default::default()).expect("valid").broker;
+        let config = apply(&static_config, &log);
         assert_eq!(config.topic_defaults.max_message_bytes, 2);
         assert_eq!(config.topic_defaults.retention_ms, 7);
         // The static `listener.security.protocol.map` has no protocol for listener C.
-        assert_eq!(config.listeners, fixed.listeners);
+        assert_eq!(config.listeners, static_config.listeners);
         assert!(
             config.violations.iter().any(|rule| rule.problem.contains("listener C")),
             "{:?}",

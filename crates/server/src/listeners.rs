@@ -130,7 +130,7 @@ fn backlog(configured: i32) -> u32 {
 /// limits up to date when those change.
 pub(crate) struct ConnectionLimiter {
     pub(crate) admission: Arc<Admission>,
-    _following: Task,
+    _update_task: Task,
 }
 
 impl ConnectionLimiter {
@@ -170,7 +170,7 @@ impl ConnectionLimiter {
         let first = images.get();
         let mut configured = read(&config, &first);
         let admission = Admission::new(limits(&configured).await);
-        let following = Task::start("connection-limits", {
+        let update_task = Task::start("connection-limits", {
             let admission = admission.clone();
             async move {
                 let mut quotas = first.security.quotas.clone();
@@ -185,16 +185,16 @@ impl ConnectionLimiter {
                         }
                     };
                     quotas = image.security.quotas.clone();
-                    let now = read(&configs.borrow_and_update(), &image);
-                    if now != configured {
-                        info!("Changed the connection limits to {now:?}");
-                        admission.limit(limits(&now).await);
-                        configured = now;
+                    let latest = read(&configs.borrow_and_update(), &image);
+                    if latest != configured {
+                        info!("Changed the connection limits to {latest:?}");
+                        admission.set_limits(limits(&latest).await);
+                        configured = latest;
                     }
                 }
             }
         });
-        Self { admission, _following: following }
+        Self { admission, _update_task: update_task }
     }
 }
 

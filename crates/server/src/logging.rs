@@ -184,7 +184,7 @@ thread_local! {
 impl<S: Subscriber> Layer<S> for LogLineLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let logger = limit::applies(event.metadata()).then(|| event.metadata().target());
-        if logger.is_some_and(|logger| !self.limits.admits(logger, self.clock.monotonic())) {
+        if logger.is_some_and(|logger| !self.limits.try_admit(logger, self.clock.monotonic())) {
             return;
         }
         LINE.with(|line| {
@@ -197,7 +197,7 @@ impl<S: Subscriber> Layer<S> for LogLineLayer {
                 false => write_line(&mut line, time, self.offset, self.colours, event),
             };
             if let Some(logger) = logger {
-                self.limits.wrote(logger, line.len());
+                self.limits.record_written(logger, line.len());
             }
             if written.is_ok() {
                 self.output.write(&line, priority(event));

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use ottla_net::FramePart;
 use ottla_raft::{SnapshotId, checkpoint};
-use ottla_router::{MetadataLogView, SnapshotPiece};
+use ottla_router::{MetadataLogView, SnapshotChunk};
 use ottla_storage::{LogReader, ReadError, SliceChunk as Stored};
 use ottla_types::{LeaderEpoch, Offset};
 use smallvec::SmallVec;
@@ -60,7 +60,7 @@ impl MetadataLogView for MetadataView {
             .flatten()
     }
 
-    fn snapshot(&self, id: SnapshotId, position: u64, max_bytes: usize) -> io::Result<Option<SnapshotPiece>> {
+    fn snapshot(&self, id: SnapshotId, position: u64, max_bytes: usize) -> io::Result<Option<SnapshotChunk>> {
         let file = match File::open(id.path(&self.0.path())) {
             Ok(file) => file,
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
@@ -70,6 +70,6 @@ impl MetadataLogView for MetadataView {
         let left = usize::try_from(size.saturating_sub(position)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(max_bytes)];
         file.read_exact_at(&mut bytes, position)?;
-        Ok(Some(SnapshotPiece { size, bytes: Bytes::from(bytes) }))
+        Ok(Some(SnapshotChunk { size, bytes: Bytes::from(bytes) }))
     }
 }

@@ -86,7 +86,7 @@ impl NodeContext {
 
     /// Returns the authenticator of an HTTP listener, which decides which clients it serves, and as which
     /// users.
-    pub(crate) fn gate(&self, site: Site, check: CheckPassword) -> Arc<SiteAuthenticator> {
+    pub(crate) fn site_authenticator(&self, site: Site, check: CheckPassword) -> Arc<SiteAuthenticator> {
         SiteAuthenticator::new(site, self.applier.config(), self.image.clone(), self.clock.clone(), check)
     }
 

@@ -49,9 +49,9 @@ pub(crate) fn start(
     if log.end() > 0 {
         ottla_raft::quarantine_corrupt_bootstrap(&dir)?;
     }
-    let mut first = initial_voters::bootstrap_records(&dir)?;
+    let mut bootstrap = initial_voters::bootstrap_records(&dir)?;
     let users = config.layers.static_config.initial_scram_users().iter();
-    first.add_users(users.map(|user| scram::credential_of(user, &mut StdRng::from_os_rng())));
+    bootstrap.add_users(users.map(|user| scram::credential_of(user, &mut StdRng::from_os_rng())));
     let settings = Settings {
         node_id: config.node_id,
         cluster_id: cluster_id.clone(),
@@ -60,8 +60,8 @@ pub(crate) fn start(
             .unwrap_or(i16::MAX),
         delete_topic_enable: config.new_topics.delete_topic_enable,
         broker_session_timeout_ms: config.broker_session_timeout_ms.into(),
-        bootstrap: first.features,
-        bootstrap_records: first.others,
+        bootstrap: bootstrap.features,
+        bootstrap_records: bootstrap.others,
         config: Arc::new(config.clone()),
     };
     let directory_id = dirs.metadata.meta().directory_id.unwrap_or_default();
@@ -95,7 +95,7 @@ pub(crate) fn start(
         retention_ms: config.quorum.max_retention_ms,
         ..Options::new(config.node_id, directory_id, initial_voters)
     };
-    let parts = DriverContext {
+    let context = DriverContext {
         codec: codec(),
         initial: State::new(Arc::new(settings)),
         disk: Disk::new(dirs.metadata.store().clone(), log, dir, stopping),
@@ -105,12 +105,12 @@ pub(crate) fn start(
         publish: Box::new(move |state: &State| applier.publish(Arc::new(state.image.clone()))),
         transport: Box::new(sender.transport()),
     };
-    let running = start_member(options, parts).context("Starting the metadata quorum")?;
+    let running = start_member(options, context).context("Starting the metadata quorum")?;
     sender.connect(&running.handle);
     if config.quorum.auto_join {
-        let pace =
+        let timing =
             auto_join::JoinTiming::new(config.quorum.fetch_timeout_ms, config.quorum.request_timeout_ms);
-        auto_join::start(identity, running.handle.clone(), pace).detach();
+        auto_join::start(identity, running.handle.clone(), timing).detach();
     }
     Ok((running, sender))
 }

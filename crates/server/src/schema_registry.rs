@@ -48,22 +48,22 @@ pub(crate) fn start(
     listener: Option<TcpListener>,
 ) -> SchemaRegistry {
     let config = &node.config;
-    let here = OttlaSchemas {
+    let local_handler = OttlaSchemas {
         replicas: broker.replicas.clone(),
         groups: broker.coordinators.all.groups.clone(),
         listener: config.listeners.to_brokers.as_str().into(),
     };
-    let parts = RegistryDependencies {
+    let dependencies = RegistryDependencies {
         cluster_id: node.cluster_id.clone(),
         version: node.build.version.clone(),
         replicas: broker.replicas.clone(),
         image: node.image.clone(),
         controller: controller.clone(),
         peers: node.peers(),
-        ask_here: Box::new(move |request| here.clone().answer(request)),
+        local_handler: Box::new(move |request| local_handler.clone().answer(request)),
         store_ceilings: ceilings
             .map(|it| -> StoreCeilings { Box::new(move |notes| it.clone().store_for(notes)) }),
-        gate: node.gate(
+        authenticator: node.site_authenticator(
             ottla_schemas_manager::site(config),
             ottla_http::with_password_cache(node.password_check()),
         ),
@@ -76,7 +76,7 @@ pub(crate) fn start(
         max_connections: max_connections(config.memory.total.bytes, open_files::for_connections()),
         clock: node.clock.clone(),
     };
-    let registry = SchemaRegistry::start(parts, listener);
+    let registry = SchemaRegistry::start(dependencies, listener);
     if config.schema_registry.is_on() {
         node.exporter.register_source(registry.metrics());
     }
@@ -97,12 +97,12 @@ impl SchemaChecks for Checks {
         &self,
         client: &StateCreator<'_>,
         replica: &Replica,
-        rules: &SchemaValidation,
+        validation: &SchemaValidation,
         batch_bytes: usize,
         waited: Option<&Result<(), String>>,
         append: &dyn Fn(&mut dyn Inspector) -> Result<AppendResult, ProduceRefusal>,
     ) -> Result<AppendResult, ProduceRefusal> {
-        self.0.check(client, replica, rules, batch_bytes, waited, append)
+        self.0.check(client, replica, validation, batch_bytes, waited, append)
     }
 
     fn wait(&self, refuses: bool) -> BoxFuture<'static, Result<(), String>> {

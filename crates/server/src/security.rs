@@ -74,14 +74,14 @@ fn tls_listener_specs(config: &BrokerConfig) -> Vec<TlsListenerSpec<'_>> {
     let for_console =
         (!config.is_broker && config.console.is_on).then_some((&configured.to_brokers, false, true));
     let needed = own.map(|name| (name, true, false)).chain(others.map(|name| (name, false, false)));
-    let mut wanted: Vec<TlsListenerSpec<'_>> = Vec::new();
+    let mut specs: Vec<TlsListenerSpec<'_>> = Vec::new();
     for (name, accepts, is_optional) in needed.chain(for_console) {
         // As in Kafka, a listener without a mapping can have the name of its protocol.
         let protocol = configured.protocol(name).or_else(|| SecurityProtocol::parse(name));
         if let Some(protocol @ (SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)) = protocol
-            && wanted.iter().all(|known| known.name != name)
+            && specs.iter().all(|existing| existing.name != name)
         {
-            wanted.push(TlsListenerSpec { name, protocol, accepts, is_optional });
+            specs.push(TlsListenerSpec { name, protocol, accepts, is_optional });
         }
     }
     let sites = [
@@ -89,8 +89,8 @@ fn tls_listener_specs(config: &BrokerConfig) -> Vec<TlsListenerSpec<'_>> {
         (SchemaRegistryConfig::LISTENER, config.schema_registry.is_on(), ottla_schemas_manager::site(config)),
     ];
     for (name, is_on, site) in sites {
-        if is_on && site.has_tls && wanted.iter().all(|known| known.name != name) {
-            wanted.push(TlsListenerSpec {
+        if is_on && site.has_tls && specs.iter().all(|existing| existing.name != name) {
+            specs.push(TlsListenerSpec {
                 name,
                 protocol: site.tls_protocol(config),
                 accepts: true,
@@ -98,12 +98,12 @@ fn tls_listener_specs(config: &BrokerConfig) -> Vec<TlsListenerSpec<'_>> {
             });
         }
     }
-    wanted
+    specs
 }
 
 impl Security {
-    /// Reads the keys and certificates of all TLS listeners. `fixed` is the static configuration, without
-    /// dynamic configs.
+    /// Reads the keys and certificates of all TLS listeners. `static_config` is the static configuration,
+    /// without dynamic configs.
     ///
     /// If a dynamically configured key store is unusable, this logs the reason and falls back to the static
     /// one. A listener that only dynamic configs define is skipped in that case.
@@ -112,26 +112,26 @@ impl Security {
     /// The static key store is unusable too, or other TLS settings are.
     pub(crate) fn new(
         config: &BrokerConfig,
-        fixed: &BrokerConfig,
+        static_config: &BrokerConfig,
         clock: &Arc<dyn Clock>,
     ) -> Result<Self, TlsError> {
-        let is_fixed = |name: &str| {
+        let is_static = |name: &str| {
             name == ConsoleConfig::LISTENER
                 || (name == SchemaRegistryConfig::LISTENER && config.schema_registry.has_tls)
-                || fixed.listeners.listeners.iter().any(|known| known.endpoint.name == *name)
+                || static_config.listeners.listeners.iter().any(|existing| existing.endpoint.name == *name)
         };
         let mut listeners: Vec<Arc<TlsListener>> = Vec::new();
         let mut auth = config.sasl.to_brokers.clone();
-        for wanted in tls_listener_specs(config) {
-            let name = wanted.name;
-            match TlsListener::start(&wanted, &config.layers, &fixed.layers) {
-                Ok(secure) => listeners.push(Arc::new(secure)),
-                Err(problem) if wanted.is_optional => {
+        for spec in tls_listener_specs(config) {
+            let name = spec.name;
+            match TlsListener::start(&spec, &config.layers, &static_config.layers) {
+                Ok(tls_listener) => listeners.push(Arc::new(tls_listener)),
+                Err(problem) if spec.is_optional => {
                     warn!("The console of this controller cannot reach brokers: {problem}");
                     // Drop the credentials, because the password must not be sent without TLS.
                     auth = None;
                 }
-                Err(problem) if wanted.accepts && !is_fixed(name) => {
+                Err(problem) if spec.accepts && !is_static(name) => {
                     error!(
                         "Listener {name} is not opened, because its dynamic settings are unusable: {problem}"
                     );
@@ -142,8 +142,8 @@ impl Security {
         let peers = |name: Option<&String>, auth: &Option<Arc<SaslCredentials>>| {
             let credentials = SystemCredentials::new(clock.clone());
             let auth = auth.as_ref().map(|auth| SaslAuthenticator::new(auth.clone(), credentials, random()));
-            let secure = listeners.iter().find(|known| Some(&known.name) == name);
-            Arc::new(PeerSecurity::new(secure.map(|secure| secure.tls.clone()), auth))
+            let tls_listener = listeners.iter().find(|existing| Some(&existing.name) == name);
+            Arc::new(PeerSecurity::new(tls_listener.map(|tls_listener| tls_listener.tls.clone()), auth))
         };
         Ok(Self {
             brokers: peers(Some(&config.listeners.to_brokers), &auth),
@@ -156,7 +156,7 @@ impl Security {
     /// Returns the TLS settings of a listener. `None` if it does not use TLS, or has no usable settings.
     pub(crate) fn tls(&self, listener: &str) -> Option<Arc<Tls>> {
         let listeners = self.listeners.current.lock();
-        listeners.iter().find(|known| known.name == listener).map(|known| known.tls.clone())
+        listeners.iter().find(|existing| existing.name == listener).map(|existing| existing.tls.clone())
     }
 
     /// Checks whether every listener can use its key stores. Reads files.
@@ -164,12 +164,14 @@ impl Security {
     /// # Errors
     /// The reason why a listener cannot use them.
     pub(crate) fn check(&self, config: &BrokerConfig) -> Result<(), TlsError> {
-        let known = self.listeners.current.lock().clone();
-        for wanted in tls_listener_specs(config).into_iter().filter(|wanted| !wanted.is_optional) {
-            let is_between_brokers = config.listeners.inter_broker.as_deref() == Some(wanted.name);
-            match known.iter().find(|known| known.name == *wanted.name) {
-                Some(known) => known.tls.validate(known.settings(&config.layers), is_between_brokers)?,
-                None => drop(TlsListener::new(&wanted, &config.layers)?),
+        let existing = self.listeners.current.lock().clone();
+        for spec in tls_listener_specs(config).into_iter().filter(|spec| !spec.is_optional) {
+            let is_between_brokers = config.listeners.inter_broker.as_deref() == Some(spec.name);
+            match existing.iter().find(|existing| existing.name == *spec.name) {
+                Some(existing) => {
+                    existing.tls.validate(existing.settings(&config.layers), is_between_brokers)?
+                }
+                None => drop(TlsListener::new(&spec, &config.layers)?),
             }
         }
         Ok(())
@@ -178,13 +180,13 @@ impl Security {
     /// Starts a task that reloads changed settings and files for new connections, until the node shuts down.
     pub(crate) fn follow(&self, mut configs: watch::Receiver<Arc<BrokerConfig>>, metrics: Arc<Metrics>) {
         let security = self.clone();
-        security.listeners.measure(&metrics);
+        security.listeners.update_metrics(&metrics);
         Task::start("certificate-reload", async move {
             // An error means that the sender is gone, because the node has shut down.
             while !matches!(timeout(FILE_CHECK_INTERVAL, configs.changed()).await, Ok(Err(_))) {
                 let config = configs.borrow_and_update().clone();
                 security.update(config).await;
-                security.listeners.measure(&metrics);
+                security.listeners.update_metrics(&metrics);
             }
         })
         .detach();
@@ -208,10 +210,10 @@ impl Security {
 
 impl TlsListeners {
     /// Puts the state of the revocation lists into the metrics.
-    fn measure(&self, metrics: &Metrics) {
+    fn update_metrics(&self, metrics: &Metrics) {
         let all = self.current.lock();
-        let expiry = all.iter().filter_map(|secure| secure.tls.revocation_lists_expiry()).min();
-        let unusable = all.iter().filter(|secure| secure.tls.has_unusable_lists()).count();
+        let expiry = all.iter().filter_map(|tls_listener| tls_listener.tls.revocation_lists_expiry()).min();
+        let unusable = all.iter().filter(|tls_listener| tls_listener.tls.has_unusable_lists()).count();
         metrics.revocation_lists.expiry.set(expiry.map_or(0, u64::cast_signed));
         metrics.revocation_lists.unusable.set(unusable as i64);
     }
@@ -219,20 +221,20 @@ impl TlsListeners {
     /// Updates the settings of all listeners. Adds new listeners, and removes those that are gone.
     fn update(&self, config: &BrokerConfig) {
         let _updating = self.updating.lock();
-        let known = self.current.lock().clone();
+        let existing = self.current.lock().clone();
         let mut next = Vec::new();
-        for wanted in tls_listener_specs(config) {
-            if let Some(known) = known.iter().find(|known| known.name == *wanted.name) {
-                known.update(&config.layers);
-                next.push(known.clone());
+        for spec in tls_listener_specs(config) {
+            if let Some(existing) = existing.iter().find(|existing| existing.name == *spec.name) {
+                existing.update(&config.layers);
+                next.push(existing.clone());
                 continue;
             }
-            if wanted.is_optional {
+            if spec.is_optional {
                 continue;
             }
-            match TlsListener::new(&wanted, &config.layers) {
-                Ok(secure) => next.push(Arc::new(secure)),
-                Err(problem) => error!("Listener {} cannot be opened: {problem}", wanted.name),
+            match TlsListener::new(&spec, &config.layers) {
+                Ok(tls_listener) => next.push(Arc::new(tls_listener)),
+                Err(problem) => error!("Listener {} cannot be opened: {problem}", spec.name),
             }
         }
         *self.current.lock() = next;
@@ -240,40 +242,35 @@ impl TlsListeners {
 }
 
 impl TlsListener {
-    fn new(wanted: &TlsListenerSpec<'_>, layers: &Layers) -> Result<Self, TlsError> {
-        Self::with(wanted, layers.tls_config(wanted.name, wanted.protocol))
+    fn new(spec: &TlsListenerSpec<'_>, layers: &Layers) -> Result<Self, TlsError> {
+        Self::with(spec, layers.tls_config(spec.name, spec.protocol))
     }
 
-    fn with(wanted: &TlsListenerSpec<'_>, settings: TlsConfig) -> Result<Self, TlsError> {
-        let tls = Tls::new(wanted.name, settings, wanted.accepts)?;
-        Ok(Self {
-            name: wanted.name.to_owned(),
-            protocol: wanted.protocol,
-            tls,
-            last_error: Mutex::default(),
-        })
+    fn with(spec: &TlsListenerSpec<'_>, settings: TlsConfig) -> Result<Self, TlsError> {
+        let tls = Tls::new(spec.name, settings, spec.accepts)?;
+        Ok(Self { name: spec.name.to_owned(), protocol: spec.protocol, tls, last_error: Mutex::default() })
     }
 
     /// Reads the settings at startup. If a dynamically configured key store is unusable, falls back to the
     /// static one.
-    fn start(wanted: &TlsListenerSpec<'_>, layers: &Layers, fixed: &Layers) -> Result<Self, TlsError> {
-        let refused = match Self::new(wanted, layers) {
-            Ok(secure) => return Ok(secure),
+    fn start(spec: &TlsListenerSpec<'_>, layers: &Layers, static_layers: &Layers) -> Result<Self, TlsError> {
+        let refused = match Self::new(spec, layers) {
+            Ok(tls_listener) => return Ok(tls_listener),
             Err(refused) => refused,
         };
-        let settings = |layers: &Layers| layers.tls_config(wanted.name, wanted.protocol);
+        let settings = |layers: &Layers| layers.tls_config(spec.name, spec.protocol);
         // Fall back only for the key store, because other static settings could admit more clients.
-        let TlsConfig { key_store, key, key_password, .. } = settings(fixed);
+        let TlsConfig { key_store, key, key_password, .. } = settings(static_layers);
         let fallback = TlsConfig { key_store, key, key_password, ..settings(layers) };
         if fallback == settings(layers) {
             return Err(refused);
         }
-        let Ok(secure) = Self::with(wanted, fallback) else { return Err(refused) };
+        let Ok(tls_listener) = Self::with(spec, fallback) else { return Err(refused) };
         error!(
             "The dynamic TLS settings are unusable, so the key store of the configuration file is in use: {refused}"
         );
-        *secure.last_error.lock() = Some(refused.to_string());
-        Ok(secure)
+        *tls_listener.last_error.lock() = Some(refused.to_string());
+        Ok(tls_listener)
     }
 
     fn settings(&self, layers: &Layers) -> TlsConfig {

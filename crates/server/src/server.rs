@@ -105,10 +105,10 @@ impl Server {
     async fn start(
         loaded: &LoadedConfig,
         build: Build,
-        machine: Arc<dyn Clock>,
+        system_clock: Arc<dyn Clock>,
         stop: ShutdownSignal<'_>,
     ) -> Result<Option<Self>> {
-        let node_clock = Arc::new(NodeClock::new(machine));
+        let node_clock = Arc::new(NodeClock::new(system_clock));
         let clock: Arc<dyn Clock> = node_clock.clone();
         let image = Arc::new(ImageCell::default());
         let metrics = Arc::new(Metrics::default());
@@ -136,12 +136,14 @@ impl Server {
         let network = Arc::new(Network::new(cluster_id.clone(), image.clone()));
         exporter.register_source(network.clone());
         let peers = settings::peers(&config, &security.brokers, &network);
-        let parts = match config.is_broker {
+        let loaded_broker = match config.is_broker {
             true => Some(LoadedBroker::load(&config, &dirs, &clock, &metrics, peers)?),
             false => None,
         };
-        let followers = parts.as_ref().map(|parts| (parts.replicas.clone(), parts.coordinators.clone()));
-        let applier = Applier::new(followers, image.clone(), config.clone(), clock.clone(), metrics);
+        let broker_components = loaded_broker
+            .as_ref()
+            .map(|loaded_broker| (loaded_broker.replicas.clone(), loaded_broker.coordinators.clone()));
+        let applier = Applier::new(broker_components, image.clone(), config.clone(), clock.clone(), metrics);
         exporter.register_source(Arc::new(BudgetMetrics::new(applier.config(), exporter.metrics().clone())));
         security.follow(applier.config(), exporter.metrics().clone());
         signing_keys::follow(applier.config(), security.keys.clone()).await;
@@ -174,8 +176,9 @@ impl Server {
         if matches!(metadata, MetadataSource::Quorum(_)) {
             spawn_job(register_controller(node.clone(), controller.clone(), endpoints));
         }
-        let console = console::parts(&node, &bound.broker);
-        let clock_rounds = node.network_watch.clone().start(controller.clone(), node.exporter.add_source());
+        let console = console::dependencies(&node, &bound.broker);
+        let network_watch_task =
+            node.network_watch.clone().start(controller.clone(), node.exporter.add_source());
         let mut server = Self {
             node,
             controller,
@@ -183,12 +186,12 @@ impl Server {
             broker: None,
             console,
             registry_port,
-            network_watch_task: clock_rounds,
+            network_watch_task,
             dirs,
         };
-        if let Some(parts) = parts {
+        if let Some(loaded_broker) = loaded_broker {
             let joining =
-                BrokerRole::join(parts, &server.node, &server.dirs, bound.broker, &server.controller);
+                BrokerRole::join(loaded_broker, &server.node, &server.dirs, bound.broker, &server.controller);
             let error = server.metadata.error();
             let joined = tokio::select! {
                 joined = joining => joined.map(Some),
@@ -218,25 +221,17 @@ impl Server {
     /// # Errors
     /// A log could not be closed cleanly. The next startup recovers it.
     async fn serve(self, stop: ShutdownSignal<'_>) -> Result<()> {
-        let Self {
-            node,
-            controller,
-            metadata,
-            broker,
-            console,
-            registry_port,
-            network_watch_task: clock_rounds,
-            dirs,
-        } = self;
+        let Self { node, controller, metadata, broker, console, registry_port, network_watch_task, dirs } =
+            self;
         let id = node.config.node_id;
         let serving = match broker {
             Some(broker) => Some(broker.serve(&node, &controller, registry_port).await),
             None => None,
         };
         let console = match console {
-            Some(parts) => {
+            Some(dependencies) => {
                 let registry = serving.as_ref().and_then(|serving| serving.registry.local());
-                console::start(ConsoleDependencies { registry, ..parts }, &node.exporter).await
+                console::start(ConsoleDependencies { registry, ..dependencies }, &node.exporter).await
             }
             None => None,
         };
@@ -253,7 +248,7 @@ impl Server {
         }
         node.exporter.set_state(State::Stopping);
         drop(console);
-        drop(clock_rounds);
+        drop(network_watch_task);
         let mut closed = Ok(());
         if let Some(serving) = serving {
             info!("[BrokerServer id={id}] shutting down");

@@ -280,7 +280,7 @@ mod tests {
         quotas.update([quota].iter());
         let client = quotas.client("ann", "app", Millis(0));
         let usage = client.of(QuotaType::Produce).expect("has a quota");
-        usage.throttled(Millis(0), 7);
+        usage.record_throttle(Millis(0), 7);
         assert_eq!(usage.average_throttle_ms(Millis(390_000)), 7.0);
         assert!(usage.average_throttle_ms(Millis(510_000)).is_nan());
     }

@@ -25,7 +25,7 @@ const MIN_INTERVAL: Duration = Duration::from_secs(10);
 struct JwksDocument {
     source: JwksSource,
     /// Time of the last attempt to read it.
-    read: Instant,
+    last_attempt: Instant,
     /// Time of the next attempt.
     due: Instant,
     failures: u32,
@@ -36,16 +36,16 @@ struct JwksDocument {
 impl JwksDocument {
     fn new(source: &JwksSource) -> Self {
         let now = Instant::now();
-        Self { source: source.clone(), read: now, due: now, failures: 0, problem: None }
+        Self { source: source.clone(), last_attempt: now, due: now, failures: 0, problem: None }
     }
 
     /// Reads the document and schedules the next reload. After an error, the old keys stay in use.
     async fn load(&mut self, keys: &mut KeySets) {
         let url = &self.source.url;
         let loaded = signing_keys(&self.source).await;
-        self.read = Instant::now();
+        self.last_attempt = Instant::now();
         self.failures = if loaded.is_ok() { 0 } else { self.failures.saturating_add(1) };
-        self.due = self.read + self.wait();
+        self.due = self.last_attempt + self.reload_delay();
         match loaded {
             Ok(set) => {
                 self.problem = None;
@@ -66,7 +66,7 @@ impl JwksDocument {
     }
 
     /// Returns the time until the next attempt.
-    fn wait(&self) -> Duration {
+    fn reload_delay(&self) -> Duration {
         match (self.failures, &self.source.location) {
             (0, Location::File(_)) => FILE_INTERVAL,
             (0, Location::Web(_)) => millis(self.source.refresh_ms.max(100)),
@@ -89,7 +89,7 @@ pub(crate) async fn follow(mut configs: watch::Receiver<Arc<BrokerConfig>>, keys
                     Err(_) => return,
                 },
                 () = keys.refresh_requested() => documents.iter_mut().for_each(|document| {
-                    document.due = document.due.min(document.read + MIN_INTERVAL);
+                    document.due = document.due.min(document.last_attempt + MIN_INTERVAL);
                 }),
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
             }
@@ -103,15 +103,15 @@ pub(crate) async fn follow(mut configs: watch::Receiver<Arc<BrokerConfig>>, keys
 fn update(documents: &mut Vec<JwksDocument>, config: &BrokerConfig) {
     let rules = config.sasl.listeners.values().flat_map(|listener| &listener.mechanisms);
     let sources = rules.filter_map(|rules| rules.bearer.as_ref()?.keys.as_ref());
-    let mut wanted: Vec<&JwksSource> = Vec::new();
+    let mut distinct_sources: Vec<&JwksSource> = Vec::new();
     // Listeners with the same URL have the same keys.
     for source in sources {
-        if wanted.iter().all(|known| known.url != source.url) {
-            wanted.push(source);
+        if distinct_sources.iter().all(|known| known.url != source.url) {
+            distinct_sources.push(source);
         }
     }
-    documents.retain(|document| wanted.contains(&&document.source));
-    for source in wanted {
+    documents.retain(|document| distinct_sources.contains(&&document.source));
+    for source in distinct_sources {
         if documents.iter().all(|document| document.source != *source) {
             documents.push(JwksDocument::new(source));
         }
@@ -199,7 +199,7 @@ mod tests {
         for _ in 0..9 {
             tokio::time::sleep_until(documents[0].due).await;
             load(&mut documents, &keys).await;
-            waits.push(documents[0].wait().as_millis());
+            waits.push(documents[0].reload_delay().as_millis());
         }
         assert_eq!(waits, [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000]);
         assert_eq!((loaded.len(), keys.load()), (1, loaded));

@@ -49,10 +49,11 @@ pub fn run(line: impl Iterator<Item = OsString>, environment: &[(String, String)
         Err(usage) if usage.use_stderr() => return print("", &usage.to_string(), 2),
         Err(help) => return print(&help.to_string(), "", 0),
     };
-    let mut output = Output { console: Console::default(), json: args.json, command_prefix: args.program() };
+    let mut output =
+        Output { console: Console::default(), json: args.json, command_prefix: args.command_prefix() };
     let code = wait(execute(&args, &mut output)).unwrap_or_else(|error| {
         let text = with_program(format_args!("{error:#}"), &output.command_prefix);
-        output.object(|| json!({ "error": text }));
+        output.print_json(|| json!({ "error": text }));
         console::error(&format!("error: {text}\n"));
         FAILED
     });
@@ -120,8 +121,8 @@ async fn snapshot_with_quorum(client: &Client) -> Result<(BalancerSnapshot, Opti
 
 /// Returns the error for an id that no node has.
 fn unknown_broker_error(snapshot: &BalancerSnapshot, id: NodeId) -> anyhow::Error {
-    let known = few(snapshot.cluster.brokers.iter().map(|broker| broker.id));
-    anyhow!("the cluster has no broker {id}. Its brokers are {known}")
+    let broker_ids = few(snapshot.cluster.brokers.iter().map(|broker| broker.id));
+    anyhow!("the cluster has no broker {id}. Its brokers are {broker_ids}")
 }
 
 /// Returns the first few items of a list, and the number of the others.
@@ -167,7 +168,7 @@ impl Output {
     }
 
     /// Prints the result for `--json`.
-    fn object(&mut self, object: impl FnOnce() -> Value) {
+    fn print_json(&mut self, object: impl FnOnce() -> Value) {
         if self.json {
             self.console.line(format_args!("{:#}", object()));
         }

@@ -113,7 +113,7 @@ fn without_repeats(text: &str) -> String {
             other
                 .trim_start_matches("Caused by: ")
                 .strip_suffix(error)
-                .is_some_and(|head| head.ends_with(": "))
+                .is_some_and(|prefix| prefix.ends_with(": "))
         };
         let neighbours = [at.checked_sub(1), Some(at + 1)].into_iter().flatten();
         !error.trim().is_empty() && neighbours.filter_map(|other| lines.get(other)).any(quotes)

@@ -49,21 +49,25 @@ pub(crate) async fn until_signal(read: impl Future<Output = Result<u8, Exit>>) -
     let mut interrupt = signal(SignalKind::interrupt()).map_err(io)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(io)?;
     tokio::select! {
-        ended = read => ended,
+        result = read => result,
         _ = interrupt.recv() => Ok(INTERRUPTED),
         _ = terminate.recv() => Ok(TERMINATED),
     }
 }
 
 /// Ends the tool with the exit code or the error of its consumer.
-pub(crate) fn end(ended: Result<u8, Exit>, given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
-    let code = ended.map_err(|exit| match exit {
+pub(crate) fn end(
+    result: Result<u8, Exit>,
+    options: &ParsedOptions,
+    console: &mut Console,
+) -> Result<(), Exit> {
+    let code = result.map_err(|exit| match exit {
         Exit::Uncaught(error) => {
             Exit::refused(format!("Unknown error when running consumer: \n{}", error.trace()))
         }
         printed => printed,
     })?;
-    if given.has("enable-systest-events") {
+    if options.has("enable-systest-events") {
         console.line("shutdown_complete");
     }
     if code == 0 { Ok(()) } else { Err(Exit::code(code)) }

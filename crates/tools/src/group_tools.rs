@@ -33,9 +33,9 @@ const SCENARIOS: [&str; 8] = [
 ];
 
 /// Returns a client with the settings of `--command-config` and `--timeout`.
-pub(crate) fn connect(given: &ParsedOptions) -> Result<Client> {
-    let mut settings = Settings::of(given)?;
-    let timeout: i64 = given.number("timeout")?.unwrap_or(30_000);
+pub(crate) fn connect(options: &ParsedOptions) -> Result<Client> {
+    let mut settings = Settings::of(options)?;
+    let timeout: i64 = options.number("timeout")?.unwrap_or(30_000);
     settings.set("default.api.timeout.ms", &timeout.to_string());
     crate::client::connect(&settings)
 }
@@ -43,25 +43,25 @@ pub(crate) fn connect(given: &ParsedOptions) -> Result<Client> {
 /// Reports the result of `kafka-consumer-groups` or `kafka-share-groups`. As in Kafka, the exit code is 0
 /// even after most errors. `kind` is `consumer` or `share`.
 pub(crate) fn end(
-    ended: Result<(), Exit>,
+    result: Result<(), Exit>,
     kind: &str,
-    given: &ParsedOptions,
+    options: &ParsedOptions,
     console: &mut Console,
 ) -> Result<(), Exit> {
-    match ended {
-        Err(Exit::Uncaught(error)) if error.class == Class::IllegalArgument => Err(given.usage(error)),
+    match result {
+        Err(Exit::Uncaught(error)) if error.class == Class::IllegalArgument => Err(options.usage(error)),
         Err(Exit::Uncaught(error)) => {
             print_error(console, format_args!("Executing {kind} group command failed due to {error}"));
             console.flush();
             console::error(&error.trace());
             Ok(())
         }
-        ended => ended,
+        result => result,
     }
 }
 
 /// Rejects options that are given without the action that they belong to.
-pub(crate) fn check_available(given: &ParsedOptions) -> Result<()> {
+pub(crate) fn check_available(options: &ParsedOptions) -> Result<()> {
     let needs = [
         ("members", &["describe"][..]),
         ("verbose", &["describe"]),
@@ -69,50 +69,53 @@ pub(crate) fn check_available(given: &ParsedOptions) -> Result<()> {
         ("state", &["describe", "list"]),
         ("type", &["list"]),
     ];
-    let wrong = needs
+    let unavailable = needs
         .iter()
-        .filter(|(option, actions)| given.has(option) && !actions.iter().any(|action| given.has(action)));
-    let wrong: Vec<_> = wrong.map(|(option, _)| *option).collect();
-    if wrong.is_empty() {
+        .filter(|(option, actions)| options.has(option) && !actions.iter().any(|action| options.has(action)));
+    let unavailable: Vec<_> = unavailable.map(|(option, _)| *option).collect();
+    if unavailable.is_empty() {
         return Ok(());
     }
-    let text =
-        format!("Option(s) [{}] are unavailable given other options on the command line", wrong.join(", "));
+    let text = format!(
+        "Option(s) [{}] are unavailable given other options on the command line",
+        unavailable.join(", ")
+    );
     Err(Exception::of(Class::OptionParser("UnavailableOptionException"), text))
 }
 
 /// Checks that `--group` or `--all-groups` is given if the action needs groups. `scopes` lists these two
 /// options in the order in which the tool's error message names them.
-pub(crate) fn check_scope(given: &ParsedOptions, scopes: &str) -> Result<(), Exit> {
-    let action = ["describe", "delete", "reset-offsets"].into_iter().find(|action| given.has(action));
+pub(crate) fn check_scope(options: &ParsedOptions, scopes: &str) -> Result<(), Exit> {
+    let action = ["describe", "delete", "reset-offsets"].into_iter().find(|action| options.has(action));
     match action {
-        Some(action) if !given.has("group") && !given.has("all-groups") => {
-            Err(given.usage(format_args!("Option [{action}] takes one of these options: {scopes}")))
+        Some(action) if !options.has("group") && !options.has("all-groups") => {
+            Err(options.usage(format_args!("Option [{action}] takes one of these options: {scopes}")))
         }
         _ => Ok(()),
     }
 }
 
 /// Checks the options of `--describe`.
-pub(crate) fn check_describe(given: &ParsedOptions) -> Result<(), Exit> {
+pub(crate) fn check_describe(options: &ParsedOptions) -> Result<(), Exit> {
     let text = "Option [describe] takes at most one of these options: [members], [offsets], [state]";
-    given.refuse_if(given.count(&["members", "offsets", "state"]) > 1, text)?;
-    given.refuse_if(given.value("state")?.is_some(), "Option [describe] does not take a value for [state]")
+    options.refuse_if(options.count(&["members", "offsets", "state"]) > 1, text)?;
+    options
+        .refuse_if(options.value("state")?.is_some(), "Option [describe] does not take a value for [state]")
 }
 
 /// Refuses `--execute` together with `--dry-run`.
-pub(crate) fn check_mode(given: &ParsedOptions) -> Result<(), Exit> {
-    if given.has("dry-run") && given.has("execute") {
-        return Err(given.usage("Option [reset-offsets] only accepts one of [execute] and [dry-run]"));
+pub(crate) fn check_mode(options: &ParsedOptions) -> Result<(), Exit> {
+    if options.has("dry-run") && options.has("execute") {
+        return Err(options.usage("Option [reset-offsets] only accepts one of [execute] and [dry-run]"));
     }
     Ok(())
 }
 
 /// Rejects a command line with more than one of the [`SCENARIOS`].
-pub(crate) fn check_scenario(given: &ParsedOptions) -> Result<(), Exit> {
+pub(crate) fn check_scenario(options: &ParsedOptions) -> Result<(), Exit> {
     SCENARIOS.into_iter().try_for_each(|scenario| {
         let others: Vec<_> = SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
-        given.exclude(scenario, &others)
+        options.exclude(scenario, &others)
     })
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn finish() {
 }
 
 /// Suggests the option or command that an unknown one resembles. `dashes` is printed before the suggestion.
-pub(crate) fn argument<'a>(dashes: &str, unknown: &str, known: impl IntoIterator<Item = &'a str>) {
+pub(crate) fn suggest_argument<'a>(dashes: &str, unknown: &str, known: impl IntoIterator<Item = &'a str>) {
     if let Some(meant) = closest(unknown, known) {
         print_at_exit(format!("Did you mean {dashes}{meant}?"));
     }
@@ -50,15 +50,15 @@ pub(crate) fn argument<'a>(dashes: &str, unknown: &str, known: impl IntoIterator
 
 /// Suggests the known property that `key` resembles. Other unknown properties get no hint, because they may
 /// belong to a plug-in.
-pub(crate) fn key<'a>(key: &str, known: impl IntoIterator<Item = &'a str>) {
+pub(crate) fn suggest_key<'a>(key: &str, known: impl IntoIterator<Item = &'a str>) {
     if let Some(meant) = closest(key, known) {
         print(format_args!("The key {key} is unknown. Did you mean {meant}?"));
     }
 }
 
 /// Suggests corrections for misspelled properties of a formatter or a line reader.
-pub(crate) fn keys(settings: &Settings, known: &[&str]) {
-    settings.keys().for_each(|name| key(name, known.iter().copied()));
+pub(crate) fn suggest_keys(settings: &Settings, known: &[&str]) {
+    settings.keys().for_each(|name| suggest_key(name, known.iter().copied()));
 }
 
 /// Suggests corrections for misspelled client properties, but only for the first client that the tool
@@ -67,7 +67,7 @@ pub(crate) fn client_keys(settings: &Settings) {
     static CHECKED: Once = Once::new();
     CHECKED.call_once(|| {
         for name in settings.keys().filter(|name| table::find_broker(name).is_none()) {
-            key(name, CLIENT_KEYS.split(' '));
+            suggest_key(name, CLIENT_KEYS.split(' '));
         }
     });
 }
@@ -76,14 +76,14 @@ pub(crate) fn client_keys(settings: &Settings) {
 ///
 /// # Errors
 /// No broker responds.
-pub(crate) async fn is_missing(client: &Client, topic: &str) -> Result<bool, Error> {
+pub(crate) async fn is_topic_missing(client: &Client, topic: &str) -> Result<bool, Error> {
     let error = client.named_topics(&[topic]).await?.pop().and_then(Result::err);
     Ok(error.is_some_and(|error| error.code() == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
 }
 
 /// Tells the user that the tool has triggered the automatic creation of a topic, and suggests an existing
 /// topic with a similar name, if there is one.
-pub(crate) async fn created(client: &Client, topic: &str) {
+pub(crate) async fn report_created_topic(client: &Client, topic: &str) {
     let topics = client.topics().await.unwrap_or_default();
     let others = topics.iter().map(|other| other.name.as_str()).filter(|other| *other != topic);
     let similar = closest(topic, others).map(|meant| format!(" Did you mean {meant}?")).unwrap_or_default();

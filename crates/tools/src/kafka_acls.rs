@@ -59,68 +59,68 @@ static SYNTAX: Syntax = Syntax {
 };
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse_or_usage(args)?;
-    check(&given)?;
-    wait(execute(&given, console)).map_err(|exit| exit.print_to_stdout("Error while executing ACL command"))
+    let options = SYNTAX.parse_or_usage(args)?;
+    check(&options)?;
+    wait(execute(&options, console)).map_err(|exit| exit.print_to_stdout("Error while executing ACL command"))
 }
 
 /// Validates the combination of options.
-fn check(given: &ParsedOptions) -> Result<(), Exit> {
-    let has = |name: &str| given.has(name);
+fn check(options: &ParsedOptions) -> Result<(), Exit> {
+    let has = |name: &str| options.has(name);
     let brokers = has("bootstrap-server");
     let controllers = has("bootstrap-controller");
     let choice = "of --bootstrap-server or --bootstrap-controller must be specified";
-    given.refuse_if(brokers && controllers, &format!("Only one {choice}"))?;
-    given.refuse_if(!brokers && !controllers, &format!("One {choice}"))?;
+    options.refuse_if(brokers && controllers, &format!("Only one {choice}"))?;
+    options.refuse_if(!brokers && !controllers, &format!("One {choice}"))?;
     let actions = ["add", "remove", "list"].into_iter().filter(|name| has(name)).count();
-    given.refuse_if(actions != 1, "Command must include exactly one action: --list, --add, --remove. ")?;
+    options.refuse_if(actions != 1, "Command must include exactly one action: --list, --add, --remove. ")?;
     let changes = ["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"];
-    given.exclude("list", &changes)?;
+    options.exclude("list", &changes)?;
     for role in ["producer", "consumer"] {
-        given.exclude(role, &["operation", "deny-principal", "deny-host"])?;
+        options.exclude(role, &["operation", "deny-principal", "deny-host"])?;
     }
-    given.refuse_if(
+    options.refuse_if(
         has("principal") && !has("list"),
         "The --principal option is only available if --list is set",
     )?;
     let producer = has("producer");
-    given.refuse_if(producer && !has("topic"), "With --producer you must specify a --topic")?;
-    given.refuse_if(
+    options.refuse_if(producer && !has("topic"), "With --producer you must specify a --topic")?;
+    options.refuse_if(
         has("idempotent") && !producer,
         "The --idempotent option is only available if --producer is set",
     )?;
-    let is_foreign = !producer && (has("cluster") || has("transactional-id"));
-    given.refuse_if(
-        has("consumer") && (!has("topic") || !has("group") || is_foreign),
+    let has_non_consumer_resource = !producer && (has("cluster") || has("transactional-id"));
+    options.refuse_if(
+        has("consumer") && (!has("topic") || !has("group") || has_non_consumer_resource),
         "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id \
          option should be specified.",
     )
 }
 
-async fn execute(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
-    let settings = Settings::load(given.value("command-config")?)?;
+async fn execute(options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+    let settings = Settings::load(options.value("command-config")?)?;
     let settings =
-        settings.with_nodes(given.value("bootstrap-controller")?, given.value("bootstrap-server")?);
+        settings.with_nodes(options.value("bootstrap-controller")?, options.value("bootstrap-server")?);
     let client = connect(&settings)?;
-    if given.has("add") {
-        add(&client, given, console).await
-    } else if given.has("remove") {
-        remove(&client, given, console).await
+    if options.has("add") {
+        add(&client, options, console).await
+    } else if options.has("remove") {
+        remove(&client, options, console).await
     } else {
-        Ok(list(&client, given, console).await?)
+        Ok(list(&client, options, console).await?)
     }
 }
 
-async fn add(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
-    let matching = from_options::pattern_type(given)?;
-    if ![LITERAL, PREFIXED].contains(&matching) {
-        let name = pattern_type_name(matching);
+async fn add(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+    let pattern_type = from_options::pattern_type(options)?;
+    if ![LITERAL, PREFIXED].contains(&pattern_type) {
+        let name = pattern_type_name(pattern_type);
         let text = format!("A '--resource-pattern-type' value of '{name}' is not valid when adding acls.");
-        return Err(given.usage(text));
+        return Err(options.usage(text));
     }
-    let acls = from_options::acls(given)?;
+    let acls = from_options::acls(options)?;
     let text = "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.";
-    given.refuse_if(acls.values().any(|entries| entries.is_empty()), text)?;
+    options.refuse_if(acls.values().any(|entries| entries.is_empty()), text)?;
     for (pattern, entries) in &acls {
         let existing = requests::describe(client, Some(pattern)).await?.remove(pattern).unwrap_or_default();
         for entry in entries.intersection(&existing) {
@@ -137,14 +137,14 @@ async fn add(client: &Client, given: &ParsedOptions, console: &mut Console) -> R
     Ok(())
 }
 
-async fn remove(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
-    for (filter, entries) in &from_options::acls(given)? {
+async fn remove(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+    for (filter, entries) in &from_options::acls(options)? {
         let action = match entries.is_empty() {
             true => "delete all ACLs for".to_owned(),
             false => format!("remove ACLs: \n {}\n from", show_entries(entries)),
         };
         let question = format!("Are you sure you want to {action} resource filter `{filter}`? (y/n)");
-        if given.has("force") || confirm(&question, console)? {
+        if options.has("force") || confirm(&question, console)? {
             requests::delete(client, filter, entries).await?;
         }
     }
@@ -165,9 +165,9 @@ fn confirm(question: &str, console: &mut Console) -> Result<bool> {
     Ok(answer.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
 }
 
-async fn list(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let filters = from_options::patterns(given)?;
-    let mut principals = given.principals("principal")?;
+async fn list(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let filters = from_options::patterns(options)?;
+    let mut principals = options.principals("principal")?;
     let mut acls = if filters.is_empty() { requests::describe(client, None).await? } else { Acls::new() };
     for filter in &filters {
         acls.extend(requests::describe(client, Some(filter)).await?);
@@ -191,10 +191,10 @@ async fn list(client: &Client, given: &ParsedOptions, console: &mut Console) -> 
 /// Prints all ACLs, or those of one principal.
 fn print(acls: &Acls, principal: Option<&str>, console: &mut Console) {
     for (pattern, entries) in acls {
-        let shown =
+        let lines =
             show_entries(entries.iter().filter(|one| principal.is_none_or(|name| one.principal == name)));
-        if !shown.is_empty() {
-            console.line(format_args!("Current ACLs for resource `{pattern}`:\n{shown}\n"));
+        if !lines.is_empty() {
+            console.line(format_args!("Current ACLs for resource `{pattern}`:\n{lines}\n"));
         }
     }
 }

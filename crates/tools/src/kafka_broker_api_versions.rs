@@ -29,10 +29,10 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    given.require(&["bootstrap-server"])?;
-    let servers = given.value("bootstrap-server")?.unwrap_or_default();
-    let mut settings = Settings::of(&given)?;
+    let options = SYNTAX.parse(args)?;
+    options.require(&["bootstrap-server"])?;
+    let servers = options.value("bootstrap-server")?.unwrap_or_default();
+    let mut settings = Settings::of(&options)?;
     // Use a short timeout, so that health checks quickly detect an unresponsive broker.
     settings.set_default("request.timeout.ms", "5000");
     let client = connect(&settings)?;
@@ -51,9 +51,9 @@ async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<
             let software = ApiVersionsRequest::default().with_client_software_name("ottla".into());
             software.with_client_software_version(env!("CARGO_PKG_VERSION").into())
         };
-        let answer = client.call(CALL, Destination::Node(id), request, |_, answer| {
-            Exception::check(answer.error_code, None)?;
-            Ok(answer
+        let response = client.call(CALL, Destination::Node(id), request, |_, response| {
+            Exception::check(response.error_code, None)?;
+            Ok(response
                 .api_keys
                 .iter()
                 // Leave out Ottla's private APIs, which Kafka's tool does not see.
@@ -61,11 +61,13 @@ async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<
                 .map(|api| (api.api_key, (api.min_version, api.max_version)))
                 .collect_tree())
         });
-        let answer = answer
+        let response = response
             .await
             .map_or_else(|exception: Exception| format!("ERROR: {exception}"), |versions| show(&versions));
-        console
-            .line(format_args!("{} -> {answer}", show_node(&format!("{host}:{port}"), id, rack.as_deref())));
+        console.line(format_args!(
+            "{} -> {response}",
+            show_node(&format!("{host}:{port}"), id, rack.as_deref())
+        ));
     }
     Ok(())
 }
@@ -86,11 +88,11 @@ fn show(versions: &BTreeMap<i16, (i16, i16)>) -> String {
 }
 
 fn line(key: i16, versions: Option<(i16, i16)>) -> String {
-    let known = api::by_key(key);
-    let mut text = format!("{}({key}): ", known.map_or("UNKNOWN", |api| api.name));
+    let known_api = api::by_key(key);
+    let mut text = format!("{}({key}): ", known_api.map_or("UNKNOWN", |api| api.name));
     let Some((min, max)) = versions else { return text + "UNSUPPORTED" };
     let _ = if min == max { write!(text, "{min}") } else { write!(text, "{min} to {max}") };
-    text += &known.map(|api| usable(api, min, max)).unwrap_or_default();
+    text += &known_api.map(|api| usable(api, min, max)).unwrap_or_default();
     text
 }
 

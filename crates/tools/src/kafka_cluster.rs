@@ -60,37 +60,37 @@ static PROGRAM: Program = Program {
 };
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let call = PROGRAM.parse(args).map_err(|stop| stop.exit(1))?;
-    execute(&call, console).map_err(Exit::with_message)
+    let command = PROGRAM.parse(args).map_err(|stop| stop.exit(1))?;
+    execute(&command, console).map_err(Exit::with_message)
 }
 
-fn execute(call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
-    let id = call.value("id").map(java::parse_int).transpose()?;
-    if call.has("config") && call.has("command-config") {
+fn execute(command: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
+    let id = command.value("id").map(java::parse_int).transpose()?;
+    if command.has("config") && command.has("command-config") {
         let text = "--config and --command-config cannot be specified together.";
         return Err(Exception::new("net.sourceforge.argparse4j.inf.ArgumentParserException", text).into());
     }
-    if call.has("config") {
+    if command.has("config") {
         let advice = "Use --command-config instead.";
         console.line(format_args!(
             "Option --config has been deprecated and will be removed in a future version. {advice}"
         ));
     }
-    let settings = Settings::load(call.value("command-config").or(call.value("config")))?;
-    let controllers = call.value("bootstrap-controller");
-    let settings = settings.with_nodes(controllers, call.value("bootstrap-server"));
-    let fenced = call.has("include-fenced-brokers");
-    if fenced && controllers.is_some() {
+    let settings = Settings::load(command.value("command-config").or(command.value("config")))?;
+    let controllers = command.value("bootstrap-controller");
+    let settings = settings.with_nodes(controllers, command.value("bootstrap-server"));
+    let include_fenced = command.has("include-fenced-brokers");
+    if include_fenced && controllers.is_some() {
         let text = "The option --include-fenced-brokers is only supported with --bootstrap-server option";
         return Err(Exception::illegal_argument(text).into());
     }
     let client = connect(&settings)?;
     wait(async {
-        match (call.command, id) {
+        match (command.name, id) {
             ("unregister", Some(id)) => unregister(&client, id, console).await,
             ("list-endpoints", _) => {
                 let cluster =
-                    if fenced { client.cluster_with_fenced().await } else { client.cluster().await };
+                    if include_fenced { client.cluster_with_fenced().await } else { client.cluster().await };
                 list(&cluster?, controllers.is_some(), console);
                 Ok(())
             }
@@ -117,12 +117,13 @@ async fn unregister(client: &Client, id: i32, console: &mut Console) -> Result<(
 /// Prints a table of nodes. The columns for host and rack are as wide as their longest value.
 fn list(cluster: &Cluster, controllers: bool, console: &mut Console) {
     let width = |lengths: &mut dyn Iterator<Item = usize>, none| lengths.max().unwrap_or(none);
-    let hosts = width(&mut cluster.nodes.iter().map(|node| node.address.0.chars().count()), 100);
+    let host_width = width(&mut cluster.nodes.iter().map(|node| node.address.0.chars().count()), 100);
     let racks = cluster.nodes.iter().filter_map(|node| node.rack.as_ref());
     let racks = width(&mut racks.map(|rack| rack.chars().count()), 10);
     let mut row = |[id, host, port, rack, state, kind]: [&str; 6]| {
         let state = if controllers { String::new() } else { format!("{state:<10} ") };
-        console.line(format_args!("{id:<10} {host:<hosts$} {port:<10} {rack:<racks$} {state}{kind:<15}"));
+        console
+            .line(format_args!("{id:<10} {host:<host_width$} {port:<10} {rack:<racks$} {state}{kind:<15}"));
     };
     row(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]);
     for Node { id, address: (host, port), rack, fenced } in &cluster.nodes {

@@ -74,13 +74,13 @@ const ACTIONS: [(&str, &[&str], &[&str]); 10] = [
 ];
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    let action = action(&given)?;
-    match wait(Box::pin(run(action, &given, console))) {
+    let options = SYNTAX.parse(args)?;
+    let action = action(&options)?;
+    match wait(Box::pin(run(action, &options, console))) {
         Ok(true) => Ok(()),
         Ok(false) => Err(Exit::code(cluster::UNHEALTHY)),
         Err(error) => {
-            if given.has("json") {
+            if options.has("json") {
                 console.line(format_args!("{:#}", json!({ "error": error.to_string() })));
             }
             Err(Exit::refused(format!("error: {error}\n")))
@@ -89,30 +89,32 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 /// Returns the action on the command line, after checking that the other options fit it.
-fn action(given: &ParsedOptions) -> Result<&'static str, Exit> {
-    let Some((action, required, optional)) = ACTIONS.into_iter().find(|(name, ..)| given.has(name)) else {
-        return Err(given.usage(format!("Give one of --{}.", ACTIONS.map(|(name, ..)| name).join(", --"))));
+fn action(options: &ParsedOptions) -> Result<&'static str, Exit> {
+    let Some((action, required, optional)) = ACTIONS.into_iter().find(|(name, ..)| options.has(name)) else {
+        return Err(options.usage(format!("Give one of --{}.", ACTIONS.map(|(name, ..)| name).join(", --"))));
     };
-    given.require(&["bootstrap-server"])?;
-    given.require(required)?;
+    options.require(&["bootstrap-server"])?;
+    options.require(required)?;
     let allowed = [&[action, "bootstrap-server", "command-config", "json"], required, optional].concat();
-    match given.names().find(|name| !allowed.contains(name)) {
+    match options.names().find(|name| !allowed.contains(name)) {
         Some("topics") if required.contains(&"mirror-config") => {
-            Err(given.usage(format!("--{action} takes its topics from topics.include in --mirror-config.")))
+            Err(options.usage(format!("--{action} takes its topics from topics.include in --mirror-config.")))
         }
-        Some(other) => Err(given.usage(format!("--{other} cannot be used with --{action}."))),
-        None => given.refuse_if(given.values("mirror") == [""], "--mirror needs a name.").map(|()| action),
+        Some(other) => Err(options.usage(format!("--{other} cannot be used with --{action}."))),
+        None => {
+            options.refuse_if(options.values("mirror") == [""], "--mirror needs a name.").map(|()| action)
+        }
     }
 }
 
 /// Runs the action. Returns false if the mirror needs attention.
-async fn run(action: &str, given: &ParsedOptions, console: &mut Console) -> Result<bool> {
-    let value = |name| given.value(name).map_err(|error| anyhow!("{error}"));
+async fn run(action: &str, options: &ParsedOptions, console: &mut Console) -> Result<bool> {
+    let value = |name| options.value(name).map_err(|error| anyhow!("{error}"));
     let patterns = |list| {
         Patterns::parse(list)
             .ok_or_else(|| anyhow!("--topics needs regular expressions. '.*' matches all topics"))
     };
-    let timeout = given.number("timeout").map_err(|error| anyhow!("{error}"))?.unwrap_or(DEFAULT_TIMEOUT);
+    let timeout = options.number("timeout").map_err(|error| anyhow!("{error}"))?.unwrap_or(DEFAULT_TIMEOUT);
     let mut mirror = MirrorCommand {
         client: cluster::client(
             value("bootstrap-server")?.unwrap_or_default(),
@@ -121,20 +123,20 @@ async fn run(action: &str, given: &ParsedOptions, console: &mut Console) -> Resu
         )?,
         name: value("mirror")?.unwrap_or_default().to_owned(),
         topics: value("topics")?.map(patterns).transpose()?,
-        is_json: given.has("json"),
+        is_json: options.has("json"),
         console,
     };
     let file = value("mirror-config")?.unwrap_or_default();
     let is_healthy = match action {
-        "describe" => return mirror.describe(given.has("failed"), given.has("watch")).await,
+        "describe" => return mirror.describe(options.has("failed"), options.has("watch")).await,
         "list" => mirror.list().await?,
         "create" => mirror.configure(file, MirrorChange::Create).await?,
         "alter" => mirror.configure(file, MirrorChange::Alter).await?,
         "pause" => mirror.set_state("Paused", MirrorChange::Pause).await?,
         "resume" => mirror.set_state("Resumed", MirrorChange::Resume).await?,
-        "stop" => mirror.stop(given.has("drain"), timeout).await?,
+        "stop" => mirror.stop(options.has("drain"), timeout).await?,
         "start" => mirror.start().await?,
-        "recover" => mirror.recover(given.has("truncate"), given.has("skip")).await?,
+        "recover" => mirror.recover(options.has("truncate"), options.has("skip")).await?,
         _ => mirror.delete().await?,
     };
     if mirror.is_json {

@@ -78,25 +78,25 @@ fn is_plain(error: &Exception) -> bool {
 }
 
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    if given.has("alter") == given.has("describe") {
-        return Err(given.usage("Command must include exactly one action: --describe, --alter"));
+    let options = SYNTAX.parse(args)?;
+    if options.has("alter") == options.has("describe") {
+        return Err(options.usage("Command must include exactly one action: --describe, --alter"));
     }
-    given.exclude("describe", &["add-config", "delete-config"])?;
-    let entities = Entities::new(&given)?;
-    let settings = Settings::load(given.value("command-config")?)?;
+    options.exclude("describe", &["add-config", "delete-config"])?;
+    let entities = Entities::new(&options)?;
+    let settings = Settings::load(options.value("command-config")?)?;
     let settings =
-        settings.with_nodes(given.value("bootstrap-controller")?, given.value("bootstrap-server")?);
+        settings.with_nodes(options.value("bootstrap-controller")?, options.value("bootstrap-server")?);
     let client = connect(&settings)?;
-    if given.has("describe") {
-        return Ok(wait(describe(&client, &given, &entities, console))?);
+    if options.has("describe") {
+        return Ok(wait(describe(&client, &options, &entities, console))?);
     }
     if entities.kinds.len() != entities.names.len() {
         return Err(
             Exception::illegal_argument("An entity name must be specified for every entity type").into()
         );
     }
-    wait(alter(&client, &given, &entities))?;
+    wait(alter(&client, &options, &entities))?;
     match (entities.kinds[0], entities.names[0].as_str()) {
         (kind, "") => {
             console.line(format_args!("Completed updating default config for {kind} in the cluster."))
@@ -110,7 +110,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 
 async fn describe(
     client: &Client,
-    given: &ParsedOptions,
+    options: &ParsedOptions,
     entities: &Entities,
     console: &mut Console,
 ) -> Result<()> {
@@ -122,13 +122,13 @@ async fn describe(
         "ips" => quotas::describe(client, entities, console).await,
         kind => {
             let name = entities.names.first().map(String::as_str);
-            resources::describe(client, kind, name, given.has("all"), console).await
+            resources::describe(client, kind, name, options.has("all"), console).await
         }
     }
 }
 
-async fn alter(client: &Client, given: &ParsedOptions, entities: &Entities) -> Result<()> {
-    let changes = values::Changes { added: values::added(given)?, deleted: values::deleted(given) };
+async fn alter(client: &Client, options: &ParsedOptions, entities: &Entities) -> Result<()> {
+    let changes = values::Changes { added: values::added(options)?, deleted: values::deleted(options) };
     match entities.kinds[0] {
         "users" | "clients" => quotas::alter_user_or_client(client, entities, &changes).await,
         "ips" => quotas::alter_ip(client, entities, &changes).await,

@@ -67,44 +67,44 @@ const REBALANCE_TIMEOUT: i32 = 300_000;
 const PARTITION_BYTES: i32 = 1 << 20;
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse_or_usage(args)?;
-    check(&given)?;
-    let settings = settings(&given, console)?;
-    let start = start(&given)?;
-    let formatter = formatter(&given, console)?;
+    let options = SYNTAX.parse_or_usage(args)?;
+    check(&options)?;
+    let settings = settings(&options, console)?;
+    let start = start(&options)?;
+    let formatter = formatter(&options, console)?;
     console.flush();
     let run = async {
         let client = connect(&settings)?;
-        let mut run = ConsoleConsumer::new(&client, &given, &settings, start, formatter)?;
-        let ended = until_signal(Box::pin(run.read(console))).await;
+        let mut run = ConsoleConsumer::new(&client, &options, &settings, start, formatter)?;
+        let result = until_signal(Box::pin(run.read(console))).await;
         run.close().await;
         console::error(&format!("Processed a total of {} messages\n", run.printed));
-        ended
+        result
     };
-    end(wait(run), &given, console)
+    end(wait(run), &options, console)
 }
 
-fn check(given: &ParsedOptions) -> Result<(), Exit> {
-    if given.has("topic") == given.has("include") {
-        return Err(given.usage("Exactly one of the following arguments is required: [topic], [include]"));
+fn check(options: &ParsedOptions) -> Result<(), Exit> {
+    if options.has("topic") == options.has("include") {
+        return Err(options.usage("Exactly one of the following arguments is required: [topic], [include]"));
     }
-    if given.has("partition") {
-        given.refuse_if(!given.has("topic"), "The topic is required when partition is specified.")?;
-        given.reject_both("from-beginning", "offset")?;
-    } else if given.has("offset") {
-        return Err(given.usage("The partition is required when offset is specified."));
+    if options.has("partition") {
+        options.refuse_if(!options.has("topic"), "The topic is required when partition is specified.")?;
+        options.reject_both("from-beginning", "offset")?;
+    } else if options.has("offset") {
+        return Err(options.usage("The partition is required when offset is specified."));
     }
-    given.require(&["bootstrap-server"])
+    options.require(&["bootstrap-server"])
 }
 
-fn settings(given: &ParsedOptions, console: &mut Console) -> Result<Settings, Exit> {
-    let mut settings = console_consumers::settings(given, "consumer.config", console)?;
-    if settings.get("group.id").is_some() && given.has("partition") {
-        return Err(given.usage("Options group and partition cannot be specified together."));
+fn settings(options: &ParsedOptions, console: &mut Console) -> Result<Settings, Exit> {
+    let mut settings = console_consumers::settings(options, "consumer.config", console)?;
+    if settings.get("group.id").is_some() && options.has("partition") {
+        return Err(options.usage("Options group and partition cannot be specified together."));
     }
-    let reset = if given.has("from-beginning") { "earliest" } else { "latest" };
+    let reset = if options.has("from-beginning") { "earliest" } else { "latest" };
     match settings.get("auto.offset.reset") {
-        Some(other) if given.has("from-beginning") && other != "earliest" => {
+        Some(other) if options.has("from-beginning") && other != "earliest" => {
             return Err(Exit::refused(format!(
                 "Can't simultaneously specify --from-beginning and 'auto.offset.reset={other}', please remove one \
                  option\n"
@@ -113,7 +113,7 @@ fn settings(given: &ParsedOptions, console: &mut Console) -> Result<Settings, Ex
         _ => settings.set_default("auto.offset.reset", reset),
     }
     settings.set_default("client.id", "console-consumer");
-    if let Some(level) = given.value("isolation-level")? {
+    if let Some(level) = options.value("isolation-level")? {
         settings.set("isolation.level", level);
     }
     Ok(settings)
@@ -128,16 +128,16 @@ enum Start {
     At(OffsetSpec),
 }
 
-fn start(given: &ParsedOptions) -> Result<Start, Exit> {
-    let text = given.value("offset")?;
+fn start(options: &ParsedOptions) -> Result<Start, Exit> {
+    let text = options.value("offset")?;
     Ok(match text.map(str::to_ascii_lowercase).as_deref() {
-        None if given.has("from-beginning") => Start::At(OffsetSpec::EARLIEST),
+        None if options.has("from-beginning") => Start::At(OffsetSpec::EARLIEST),
         None | Some("latest") => Start::At(OffsetSpec::LATEST),
         Some("earliest") => Start::At(OffsetSpec::EARLIEST),
         Some(number) => match number.parse().ok().filter(|offset| *offset >= 0) {
             Some(offset) => Start::Offset(offset),
             None => {
-                return Err(given.usage(format_args!(
+                return Err(options.usage(format_args!(
                     "The provided offset value '{}' is incorrect. Valid values are 'earliest', 'latest', or a \
                      non-negative long.",
                     text.unwrap_or_default()
@@ -150,14 +150,14 @@ fn start(given: &ParsedOptions) -> Result<Start, Exit> {
 /// A running consumer.
 struct ConsoleConsumer<'a> {
     client: &'a Client,
-    given: &'a ParsedOptions,
+    options: &'a ParsedOptions,
     consumer: Consumer<'a>,
     member: Option<Membership<'a>>,
     formatter: Formatter,
     start: Start,
     limits: Limits,
     /// Interval between commits. `None` if offsets are not committed.
-    commit: Option<Duration>,
+    commit_interval: Option<Duration>,
     printed: u64,
     /// True while a classic member has to join or rejoin its group. It owns no partitions during that time.
     must_join: bool,
@@ -172,7 +172,7 @@ impl<'a> ConsoleConsumer<'a> {
         start: Start,
         formatter: Formatter,
     ) -> Result<Self> {
-        let options = FetchOptions {
+        let fetch_options = FetchOptions {
             wait_ms: MAX_WAIT,
             max_bytes: MAX_BYTES,
             partition_bytes: PARTITION_BYTES,
@@ -188,13 +188,17 @@ impl<'a> ConsoleConsumer<'a> {
         let commits = member.is_some() && settings.get("enable.auto.commit") != Some("false");
         Ok(Self {
             client,
-            given,
-            consumer: Consumer::new(client, options, reset),
+            options: given,
+            consumer: Consumer::new(client, fetch_options, reset),
             member,
             formatter,
             start,
             limits: Limits::of(given)?,
-            commit: if commits { Some(settings.millis("auto.commit.interval.ms", 5000)?) } else { None },
+            commit_interval: if commits {
+                Some(settings.millis("auto.commit.interval.ms", 5000)?)
+            } else {
+                None
+            },
             printed: 0,
             must_join,
             next_heartbeat: Instant::now(),
@@ -205,7 +209,7 @@ impl<'a> ConsoleConsumer<'a> {
     /// canceled.
     async fn read(&mut self, console: &mut Console) -> Result<u8, Exit> {
         let mut commit =
-            interval(self.commit.unwrap_or(Duration::from_secs(5)).max(Duration::from_millis(1)));
+            interval(self.commit_interval.unwrap_or(Duration::from_secs(5)).max(Duration::from_millis(1)));
         // Kafka's clients check for new partitions at this interval.
         let mut refresh = interval(Duration::from_secs(300));
         for ticks in [&mut commit, &mut refresh] {
@@ -216,16 +220,16 @@ impl<'a> ConsoleConsumer<'a> {
         self.assign().await?;
         // A classic member learns of new topics and partitions only when it joins.
         let refreshes = !matches!(self.member, Some(Membership::Classic(_)));
-        let mut last = Instant::now();
+        let mut last_record_at = Instant::now();
         while self.limits.records.is_none_or(|limit| self.printed < limit) {
             if !console.is_open() {
                 return Ok(output_closed());
             }
-            let until = self.limits.idle_timeout.map(|timeout| last + timeout);
+            let idle_deadline = self.limits.idle_timeout.map(|timeout| last_record_at + timeout);
             tokio::select! {
-                fetched = self.consumer.fetched() => {
+                fetched = self.consumer.next_response() => {
                     if self.print(fetched, console).await? {
-                        last = Instant::now();
+                        last_record_at = Instant::now();
                     }
                 }
                 () = sleep_until(self.next_heartbeat), if self.member.is_some() => {
@@ -233,11 +237,11 @@ impl<'a> ConsoleConsumer<'a> {
                         return Ok(report_fatal_error(&error));
                     }
                 }
-                _ = commit.tick(), if self.commit.is_some() => self.commit().await,
+                _ = commit.tick(), if self.commit_interval.is_some() => self.commit().await,
                 _ = refresh.tick(), if refreshes => {
                     none_if_retriable(self.assign().await)?;
                 }
-                () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {
+                () = sleep_until(idle_deadline.unwrap_or_else(Instant::now)), if idle_deadline.is_some() => {
                     return Ok(timed_out());
                 }
             }
@@ -250,7 +254,7 @@ impl<'a> ConsoleConsumer<'a> {
     async fn print(&mut self, fetched: LeaderFetchResult, console: &mut Console) -> Result<bool> {
         let before = self.printed;
         let limit = self.limits.records;
-        let skips = self.given.has("skip-message-on-error");
+        let skips = self.options.has("skip-message-on-error");
         let Self { consumer, formatter, printed, .. } = self;
         // The first record of each partition that is still in the console's buffer.
         let mut buffered: Vec<(TopicPartition, i64)> = Vec::new();
@@ -285,8 +289,10 @@ impl<'a> ConsoleConsumer<'a> {
         }
         formatted?;
         consumed?;
-        let on_reset = |at: &TopicPartition, wanted: i64, offset: i64| {
-            hints::print(format_args!("{at} has no offset {wanted}. Reading continues at offset {offset}."));
+        let on_reset = |at: &TopicPartition, requested: i64, offset: i64| {
+            hints::print(format_args!(
+                "{at} has no offset {requested}. Reading continues at offset {offset}."
+            ));
         };
         consumer.recover(on_reset).await?;
         Ok(self.printed > before)
@@ -309,33 +315,36 @@ impl<'a> ConsoleConsumer<'a> {
 
     /// Returns the topics that `--topic` and `--include` select.
     async fn topics(&self) -> Result<Vec<String>> {
-        if let Some(topic) = self.given.value("topic")? {
+        if let Some(topic) = self.options.value("topic")? {
             // The brokers may create the topic automatically.
-            let is_new = hints::is_missing(self.client, topic).await?;
+            let is_new = hints::is_topic_missing(self.client, topic).await?;
             let count = self.client.leaders_for_writing(topic).await?.len();
             if is_new {
-                hints::created(self.client, topic).await;
+                hints::report_created_topic(self.client, topic).await;
             }
-            if let Some(wanted) = self.given.number::<i32>("partition")?
-                && !usize::try_from(wanted).is_ok_and(|index| index < count)
+            if let Some(partition) = self.options.number::<i32>("partition")?
+                && !usize::try_from(partition).is_ok_and(|index| index < count)
             {
                 let last = count.saturating_sub(1);
-                hints::print(format_args!("Waiting for partition {wanted}: {topic} has only 0 to {last}."));
+                hints::print(format_args!(
+                    "Waiting for partition {partition}: {topic} has only 0 to {last}."
+                ));
             }
             return Ok(vec![topic.to_owned()]);
         }
-        let pattern = topic_pattern(self.given.value("include")?.unwrap_or_default())?;
+        let pattern = topic_pattern(self.options.value("include")?.unwrap_or_default())?;
         let topics = self.client.topics().await?.into_iter().map(|topic| topic.name);
         Ok(topics.filter(|name| pattern.is_match(name) && !is_internal_topic(name)).collect())
     }
 
     async fn partitions(&self, topics: &[String]) -> Result<Vec<TopicPartition>> {
-        if let Some(partition) = self.given.number("partition")? {
+        if let Some(partition) = self.options.number("partition")? {
             return Ok(topics.iter().map(|topic| TopicPartition::new(topic.as_str(), partition)).collect());
         }
-        let mut found = self.client.topics().await?;
-        found.retain(|topic| topics.contains(&topic.name));
-        let all = found.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one.index)));
+        let mut metadata = self.client.topics().await?;
+        metadata.retain(|topic| topics.contains(&topic.name));
+        let all =
+            metadata.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one.index)));
         Ok(all.map(|(topic, index)| TopicPartition::new(topic.name.as_str(), index)).collect())
     }
 }

@@ -63,9 +63,9 @@ static SYNTAX: Syntax = Syntax {
 const BATCH: usize = 256 << 10;
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse_or_usage(args)?;
-    check(&given, console)?;
-    run(&given).map_err(|exit| match exit {
+    let options = SYNTAX.parse_or_usage(args)?;
+    check(&options, console)?;
+    run(&options).map_err(|exit| match exit {
         Exit::Uncaught(error) if matches!(error.class, Class::OptionParser(_)) => {
             Exit::refused(format!("{error}\n"))
         }
@@ -74,38 +74,38 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     })
 }
 
-fn check(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
-    given.require(&["topic"])?;
-    given.reject_both("--command-config", "--producer.config")?;
-    given.reject_both("--command-property", "--producer-property")?;
-    given.reject_both("--reader-property", "--property")?;
+fn check(options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+    options.require(&["topic"])?;
+    options.reject_both("--command-config", "--producer.config")?;
+    options.reject_both("--command-property", "--producer-property")?;
+    options.reject_both("--reader-property", "--property")?;
     for (old, new, release) in [
         ("producer-property", "--command-property", "a future version"),
         ("producer.config", "--command-config", "a future version"),
         ("property", "--reader-property", "a future version"),
         ("max-partition-memory-bytes", "--batch-size", "Apache Kafka 5.0"),
     ] {
-        if given.has(old) {
+        if options.has(old) {
             console.line(format_args!(
                 "Warning: --{old} is deprecated and will be removed in {release}. Use {new} instead."
             ));
         }
     }
     console.flush();
-    let servers = given.value("bootstrap-server")?.unwrap_or_default();
-    given.refuse_if(servers.trim().is_empty(), "Error while validating the bootstrap address\n")?;
+    let servers = options.value("bootstrap-server")?.unwrap_or_default();
+    options.refuse_if(servers.trim().is_empty(), "Error while validating the bootstrap address\n")?;
     if !Settings::are_addresses(servers) {
-        return Err(given.usage("Please provide valid host:port like host1:9091,host2:9092\n"));
+        return Err(options.usage("Please provide valid host:port like host1:9091,host2:9092\n"));
     }
     Ok(())
 }
 
 /// Returns the settings of the producer. Later sources override earlier ones.
-fn settings(given: &ParsedOptions) -> Result<Settings> {
-    let file = given.value("command-config")?.or(given.value("producer.config")?);
+fn settings(options: &ParsedOptions) -> Result<Settings> {
+    let file = options.value("command-config")?.or(options.value("producer.config")?);
     let mut settings = Settings::load(file)?;
-    settings.set_all(&given.values("command-property"));
-    settings.set_all(&given.values("producer-property"));
+    settings.set_all(&options.values("command-property"));
+    settings.set_all(&options.values("producer-property"));
     settings.set_default("client.id", "console-producer");
     for (option, key) in [
         ("request-required-acks", "acks"),
@@ -114,38 +114,38 @@ fn settings(given: &ParsedOptions) -> Result<Settings> {
         ("max-partition-memory-bytes", "batch.size"),
         ("batch-size", "batch.size"),
     ] {
-        if let Some(value) = given.value(option)? {
+        if let Some(value) = options.value(option)? {
             settings.set(key, value);
         }
     }
-    let codec = match given.has("compression-codec") {
-        true => given.value("compression-codec")?.filter(|name| !name.is_empty()).unwrap_or("gzip"),
+    let codec = match options.has("compression-codec") {
+        true => options.value("compression-codec")?.filter(|name| !name.is_empty()).unwrap_or("gzip"),
         false => "none",
     };
     settings.set("compression.type", codec);
-    Ok(settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()))
+    Ok(settings.with_servers(options.value("bootstrap-server")?.unwrap_or_default()))
 }
 
-fn reader(given: &ParsedOptions) -> Result<LineReader> {
+fn reader(options: &ParsedOptions) -> Result<LineReader> {
     const DEFAULT: &str = "org.apache.kafka.tools.LineMessageReader";
-    if let Some(class) = given.value("line-reader")?.filter(|class| *class != DEFAULT) {
+    if let Some(class) = options.value("line-reader")?.filter(|class| *class != DEFAULT) {
         return Err(Exception::new("java.lang.ClassNotFoundException", class));
     }
-    let mut settings = Settings::load(given.value("reader-config")?)?;
-    settings.set_all(&given.values("reader-property"));
-    settings.set_all(&given.values("property"));
+    let mut settings = Settings::load(options.value("reader-config")?)?;
+    settings.set_all(&options.values("reader-property"));
+    settings.set_all(&options.values("property"));
     LineReader::new(&settings)
 }
 
-fn run(given: &ParsedOptions) -> Result<(), Exit> {
-    let mut reader = reader(given)?;
-    let settings = settings(given)?;
+fn run(options: &ParsedOptions) -> Result<(), Exit> {
+    let mut reader = reader(options)?;
+    let settings = settings(options)?;
     let client = connect(&settings)?;
     let size = settings.number("batch.size", BATCH)?;
-    let topic = given.value("topic")?.unwrap_or_default();
+    let topic = options.value("topic")?.unwrap_or_default();
     let lines = read_lines(size);
     wait(async {
-        let mut sender = Sender::new(&client, topic, &settings, given.has("sync"))?;
+        let mut sender = Sender::new(&client, topic, &settings, options.has("sync"))?;
         for lines in lines {
             let lines = lines.map_err(|error| {
                 let cause = Exception::new("java.io.IOException", error.to_string());
@@ -185,8 +185,8 @@ fn read_lines(size: usize) -> mpsc::Receiver<io::Result<Vec<String>>> {
                 let text = text.strip_suffix(b"\r").unwrap_or(text);
                 lines.push(String::from_utf8_lossy(text).into_owned());
             }
-            let waits = !input.buffer().contains(&b'\n');
-            if (is_end || waits || bytes >= size) && !lines.is_empty() {
+            let next_read_may_block = !input.buffer().contains(&b'\n');
+            if (is_end || next_read_may_block || bytes >= size) && !lines.is_empty() {
                 bytes = 0;
                 if chunks.send(Ok(std::mem::take(&mut lines))).is_err() {
                     return;

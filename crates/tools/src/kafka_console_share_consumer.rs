@@ -74,62 +74,64 @@ const UNSUPPORTED: [&str; 10] = [
 ];
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse_or_usage(args)?;
-    given.refuse_if(!given.has("topic"), "--topic is a required argument")?;
-    given.require(&["bootstrap-server"])?;
-    if given.has("reject") && given.has("release") {
-        return Err(given.usage("At most one of --reject and --release may be specified."));
+    let options = SYNTAX.parse_or_usage(args)?;
+    options.refuse_if(!options.has("topic"), "--topic is a required argument")?;
+    options.require(&["bootstrap-server"])?;
+    if options.has("reject") && options.has("release") {
+        return Err(options.usage("At most one of --reject and --release may be specified."));
     }
-    let mut settings = console_consumers::settings(&given, "consumer-config", console)?;
+    let mut settings = console_consumers::settings(&options, "consumer-config", console)?;
     settings.set_default("client.id", NAME);
-    let formatter = formatter(&given, console)?;
+    let formatter = formatter(&options, console)?;
     console.flush();
-    end(wait(consume(&given, &settings, formatter, console)), &given, console)
+    end(wait(consume(&options, &settings, formatter, console)), &options, console)
 }
 
 /// Joins the group, prints records, and leaves the group. Returns the exit code.
 async fn consume(
-    given: &ParsedOptions,
+    options: &ParsedOptions,
     settings: &Settings,
     formatter: Formatter,
     console: &mut Console,
 ) -> Result<u8, Exit> {
-    let wrong: Vec<&str> = UNSUPPORTED.into_iter().filter(|key| settings.get(key).is_some()).collect();
-    if !wrong.is_empty() {
-        return Err(config(format!("{} cannot be set when using a share group.", wrong.join(", "))).into());
+    let unsupported: Vec<&str> = UNSUPPORTED.into_iter().filter(|key| settings.get(key).is_some()).collect();
+    if !unsupported.is_empty() {
+        return Err(
+            config(format!("{} cannot be set when using a share group.", unsupported.join(", "))).into()
+        );
     }
-    let amount = amount(settings)?;
+    let acquire_limit = read_acquire_limit(settings)?;
     let client = connect(settings)?;
     let group = settings.get("group.id").unwrap_or(NAME);
-    let topic = given.value("topic")?.unwrap_or_default();
+    let topic = options.value("topic")?.unwrap_or_default();
     check_names(group, topic)?;
     let member = Member::new(&client, group, topic);
-    let (assign, assignment) = watch::channel(Assignment::new());
+    let (assignment_tx, assignment) = watch::channel(Assignment::new());
     let mut run = ConsoleShareConsumer {
-        given,
+        options,
         fetcher: Fetcher::new(&member, assignment),
         formatter,
-        limits: Limits::of(given)?,
-        amount,
+        limits: Limits::of(options)?,
+        acquire_limit,
         printed: 0,
     };
     let read = async {
         tokio::select! {
-            ended = run.read(console) => ended,
-            error = member.run_heartbeats(&assign) => Ok(report_fatal_error(&error)),
+            result = run.read(console) => result,
+            error = member.run_heartbeats(&assignment_tx) => Ok(report_fatal_error(&error)),
         }
     };
-    let ended = until_signal(Box::pin(read)).await;
+    let result = until_signal(Box::pin(read)).await;
     if timeout(CLOSE_TIMEOUT, run.fetcher.close()).await.is_err() {
         console::error("WARN A leader did not answer. The group may get the last records again.\n");
     }
     member.leave().await;
     console::error(&format!("Processed a total of {} messages\n", run.printed));
-    ended
+    result
 }
 
 /// Reads from the settings how many records a fetch acquires.
-fn amount(settings: &Settings) -> Result<AcquireLimit> {
+fn read_acquire_limit(settings: &Settings) -> Result<AcquireLimit> {
     let records: i32 = settings.number("max.poll.records", 500)?;
     if records < 1 {
         let text = "for configuration max.poll.records: Value must be at least 1";
@@ -160,12 +162,12 @@ fn check_names(group: &str, topic: &str) -> Result<()> {
 
 /// A running consumer.
 struct ConsoleShareConsumer<'a> {
-    given: &'a ParsedOptions,
+    options: &'a ParsedOptions,
     fetcher: Fetcher<'a>,
     formatter: Formatter,
     limits: Limits,
     /// How many records a fetch acquires, according to the settings.
-    amount: AcquireLimit,
+    acquire_limit: AcquireLimit,
     printed: u64,
 }
 
@@ -173,12 +175,12 @@ impl ConsoleShareConsumer<'_> {
     /// Prints records until the limit or the timeout is reached. Returns the exit code. The future can be
     /// canceled.
     async fn read(&mut self, console: &mut Console) -> Result<u8, Exit> {
-        let mut last = Instant::now();
-        while let Some(amount) = self.next_amount() {
-            let until = self.limits.idle_timeout.map(|silence| last + silence);
+        let mut last_record_at = Instant::now();
+        while let Some(acquire_limit) = self.next_acquire_limit() {
+            let idle_deadline = self.limits.idle_timeout.map(|idle_timeout| last_record_at + idle_timeout);
             let fetched = tokio::select! {
-                fetched = self.fetcher.fetched(amount) => fetched,
-                () = sleep_until(until.unwrap_or(last)), if until.is_some() => return Ok(timed_out()),
+                fetched = self.fetcher.next_response(acquire_limit) => fetched,
+                () = sleep_until(idle_deadline.unwrap_or(last_record_at)), if idle_deadline.is_some() => return Ok(timed_out()),
             };
             let before = self.printed;
             match fetched {
@@ -189,29 +191,29 @@ impl ConsoleShareConsumer<'_> {
                 return Ok(output_closed());
             }
             if self.printed > before {
-                last = Instant::now();
+                last_record_at = Instant::now();
             }
         }
         Ok(0)
     }
 
     /// Returns how many records the next fetch acquires, or `None` if enough records have been printed.
-    fn next_amount(&self) -> Option<AcquireLimit> {
-        let Some(limit) = self.limits.records else { return Some(self.amount) };
+    fn next_acquire_limit(&self) -> Option<AcquireLimit> {
+        let Some(limit) = self.limits.records else { return Some(self.acquire_limit) };
         // Acquire no more records than will be printed, because each extra record would use up a delivery
         // attempt.
         let left = i32::try_from(limit - self.printed).unwrap_or(i32::MAX);
-        (left > 0).then_some(AcquireLimit { records: left.min(self.amount.records), is_exact: true })
+        (left > 0).then_some(AcquireLimit { records: left.min(self.acquire_limit.records), is_exact: true })
     }
 
     /// Prints the records of a response. If a write fails, none of them is acknowledged.
     fn print(&mut self, fetched: &FetchedRecords, console: &mut Console) -> Result<()> {
-        let usual = match (self.given.has("reject"), self.given.has("release")) {
+        let default_ack_type = match (self.options.has("reject"), self.options.has("release")) {
             (true, _) => AcknowledgeType::Reject,
             (_, true) => AcknowledgeType::Release,
             _ => AcknowledgeType::Accept,
         };
-        let rejects_errors = self.given.has("reject-message-on-error");
+        let rejects_errors = self.options.has("reject-message-on-error");
         let Self { formatter, limits, printed, .. } = self;
         let mut outcomes = acquired::Acknowledgements::default();
         let consumed = outcomes.decide(&fetched.partitions, |record| {
@@ -222,7 +224,7 @@ impl ConsoleShareConsumer<'_> {
             match formatter.write(record) {
                 Ok(bytes) => {
                     console.bytes(bytes);
-                    Ok(usual)
+                    Ok(default_ack_type)
                 }
                 Err(error) if rejects_errors => {
                     let trace = error.trace();

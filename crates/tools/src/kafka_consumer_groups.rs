@@ -59,57 +59,57 @@ const ACTIONS: [&str; 6] =
     ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    check(&given)?;
+    let options = SYNTAX.parse(args)?;
+    check(&options)?;
     let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
     let text = format!("Command must include exactly one action: {actions}");
-    given.refuse_if(given.count(&ACTIONS) != 1, &text)?;
-    if let Some(regex) = given.value("validate-regex").map_err(|error| given.usage(error))? {
+    options.refuse_if(options.count(&ACTIONS) != 1, &text)?;
+    if let Some(regex) = options.value("validate-regex").map_err(|error| options.usage(error))? {
         match Regex::new(regex) {
             Ok(_) => console.line(format_args!("The regular expression `{regex}` is valid.")),
             Err(error) => console.line(format_args!("The regular expression `{regex}` is invalid: {error}.")),
         }
         return Ok(());
     }
-    group_tools::end(run(&given, console), "consumer", &given, console)
+    group_tools::end(run(&options, console), "consumer", &options, console)
 }
 
-fn run(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
-    let client = group_tools::connect(given)?;
+fn run(options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+    let client = group_tools::connect(options)?;
     wait(async {
-        if given.has("list") {
-            Ok(list(&client, given, console).await?)
-        } else if given.has("describe") {
-            Ok(describe::describe(&client, given, console).await?)
-        } else if given.has("delete") {
-            Ok(delete::groups(&client, given, console).await?)
-        } else if given.has("delete-offsets") {
-            let group = given.value("group")?.unwrap_or_default();
-            Ok(group_tools::delete_offsets(&client, group, &given.values("topic"), console).await?)
+        if options.has("list") {
+            Ok(list(&client, options, console).await?)
+        } else if options.has("describe") {
+            Ok(describe::describe(&client, options, console).await?)
+        } else if options.has("delete") {
+            Ok(delete::groups(&client, options, console).await?)
+        } else if options.has("delete-offsets") {
+            let group = options.value("group")?.unwrap_or_default();
+            Ok(group_tools::delete_offsets(&client, group, &options.values("topic"), console).await?)
         } else {
-            reset::reset(&client, given, console).await
+            reset::reset(&client, options, console).await
         }
     })
 }
 
 /// Validates the combination of options.
-fn check(given: &ParsedOptions) -> Result<(), Exit> {
-    check_available(given)?;
-    if !given.has("validate-regex") {
-        given.require(&["bootstrap-server"])?;
+fn check(options: &ParsedOptions) -> Result<(), Exit> {
+    check_available(options)?;
+    if !options.has("validate-regex") {
+        options.require(&["bootstrap-server"])?;
     }
-    check_scope(given, "[group], [all-groups]")?;
-    if given.has("describe") {
-        check_describe(given)?;
+    check_scope(options, "[group], [all-groups]")?;
+    if options.has("describe") {
+        check_describe(options)?;
     }
     let text = "The consumer does not support topic-specific offset deletion from a consumer group.";
-    given.refuse_if(given.has("delete") && given.has("topic"), text)?;
-    if given.has("delete-offsets") && !(given.has("group") && given.has("topic")) {
-        return Err(given.usage("Option [delete-offsets] takes the following options: [group], [topic]"));
+    options.refuse_if(options.has("delete") && options.has("topic"), text)?;
+    if options.has("delete-offsets") && !(options.has("group") && options.has("topic")) {
+        return Err(options.usage("Option [delete-offsets] takes the following options: [group], [topic]"));
     }
-    if given.has("reset-offsets") {
-        check_mode(given)?;
-        if !given.has("dry-run") && !given.has("execute") {
+    if options.has("reset-offsets") {
+        check_mode(options)?;
+        if !options.has("dry-run") && !options.has("execute") {
             console::error(
                 "WARN: No action will be performed as the --execute option is missing. In version 5.0, this command \
                  will require either --dry-run or --execute to be specified. You should add the --dry-run option \
@@ -117,17 +117,17 @@ fn check(given: &ParsedOptions) -> Result<(), Exit> {
                  prompting.\n",
             );
         }
-        check_scenario(given)?;
+        check_scenario(options)?;
     }
-    given.exclude("group", &["all-groups", "list"])?;
-    given.exclude("topic", &["list", "describe"])
+    options.exclude("group", &["all-groups", "list"])?;
+    options.exclude("topic", &["list", "describe"])
 }
 
-async fn list(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let with_type = given.has("type");
-    let with_state = given.has("state");
-    let kinds = parse_filter_list(given.value("type")?, "types", &TYPES)?;
-    let states = parse_filter_list(given.value("state")?, "state", &STATES)?;
+async fn list(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let with_type = options.has("type");
+    let with_state = options.has("state");
+    let kinds = parse_filter_list(options.value("type")?, "types", &TYPES)?;
+    let states = parse_filter_list(options.value("state")?, "state", &STATES)?;
     let groups = client.consumer_groups(&kinds, &states).await.map_err(Exception::from_future);
     let groups = java::map_order(groups?, |group| &group.id);
     if !with_type && !with_state {
@@ -155,9 +155,9 @@ const STATES: [&str; 7] =
     ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
 
 /// Returns the ids of the groups that `--group` and `--all-groups` select.
-async fn group_ids(client: &Client, given: &ParsedOptions) -> Result<Vec<String>> {
-    if !given.has("all-groups") {
-        return Ok(given.values("group").into_iter().map(str::to_owned).collect());
+async fn group_ids(client: &Client, options: &ParsedOptions) -> Result<Vec<String>> {
+    if !options.has("all-groups") {
+        return Ok(options.values("group").into_iter().map(str::to_owned).collect());
     }
     let groups = client.consumer_groups(&[], &[]).await.map_err(Exception::unchecked)?;
     Ok(groups.into_iter().map(|group| group.id).collect())

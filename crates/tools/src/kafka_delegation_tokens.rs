@@ -65,18 +65,18 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    let chosen: Vec<_> = ACTIONS.into_iter().filter(|(name, ..)| given.has(name)).collect();
+    let options = SYNTAX.parse(args)?;
+    let chosen: Vec<_> = ACTIONS.into_iter().filter(|(name, ..)| options.has(name)).collect();
     let [(action, required, excluded)] = chosen[..] else {
         let text = "Command must include exactly one action: --create, --renew, --expire or --describe";
-        return Err(given.usage(text));
+        return Err(options.usage(text));
     };
-    given.require(&["bootstrap-server", "command-config"])?;
-    given.require(required)?;
-    given.exclude(action, excluded)?;
+    options.require(&["bootstrap-server", "command-config"])?;
+    options.require(required)?;
+    options.exclude(action, excluded)?;
     // The local time zone can only be read while the process is single-threaded.
     let zone = UtcOffset::current_local_offset().unwrap_or(UtcOffset::UTC);
-    let mut tool = Tool { client: connect(&Settings::of(&given)?)?, given, console, zone };
+    let mut tool = Tool { client: connect(&Settings::of(&options)?)?, options, console, zone };
     Ok(match action {
         "create" => wait(tool.create()),
         "describe" => wait(tool.describe()),
@@ -86,7 +86,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 
 struct Tool<'a> {
     client: Client,
-    given: ParsedOptions,
+    options: ParsedOptions,
     console: &'a mut Console,
     zone: UtcOffset,
 }
@@ -105,13 +105,13 @@ struct Token {
 
 impl Tool<'_> {
     async fn create(&mut self) -> Result<()> {
-        let renewers = self.given.principals(RENEWER)?;
-        let lifetime: i64 = self.given.number(LIFETIME)?.unwrap_or(-1);
-        let shown = java::join(&renewers, ", ");
+        let renewers = self.options.principals(RENEWER)?;
+        let lifetime: i64 = self.options.number(LIFETIME)?.unwrap_or(-1);
+        let renewer_list = java::join(&renewers, ", ");
         self.console.line(format_args!(
-            "Calling create token operation with renewers :[{shown}] , max-life-time-period :{lifetime}"
+            "Calling create token operation with renewers :[{renewer_list}] , max-life-time-period :{lifetime}"
         ));
-        let owner = self.given.principals(OWNER)?.into_iter().next();
+        let owner = self.options.principals(OWNER)?.into_iter().next();
         let request = |_| {
             let renewers = renewers.iter().map(|one| {
                 CreatableRenewers::default()
@@ -127,18 +127,18 @@ impl Tool<'_> {
                     .with_owner_principal_name(Some(text(owner.name()))),
             }
         };
-        let created = self.client.call("createDelegationToken", Destination::Any, request, |_, new| {
-            Error::check(new.error_code, None)?;
+        let created = self.client.call("createDelegationToken", Destination::Any, request, |_, response| {
+            Error::check(response.error_code, None)?;
             Ok(Token {
-                id: new.token_id.to_string(),
-                owner: Principal::new(&new.principal_type, &new.principal_name),
+                id: response.token_id.to_string(),
+                owner: Principal::new(&response.principal_type, &response.principal_name),
                 requester: Principal::new(
-                    &new.token_requester_principal_type,
-                    &new.token_requester_principal_name,
+                    &response.token_requester_principal_type,
+                    &response.token_requester_principal_name,
                 ),
                 renewers: renewers.clone(),
-                times: [new.issue_timestamp_ms, new.expiry_timestamp_ms, new.max_timestamp_ms],
-                hmac: new.hmac,
+                times: [response.issue_timestamp_ms, response.expiry_timestamp_ms, response.max_timestamp_ms],
+                hmac: response.hmac,
             })
         });
         let token = created.await.map_err(Exception::from_future)?;
@@ -149,8 +149,9 @@ impl Tool<'_> {
 
     /// Changes the expiry of a token. `action` is `renew` or `expire`.
     async fn change(&mut self, action: &str) -> Result<()> {
-        let period: i64 = self.given.number(if action == "renew" { RENEWAL } else { EXPIRY })?.unwrap_or(-1);
-        let hmac = self.given.value("hmac")?.unwrap_or_default();
+        let period: i64 =
+            self.options.number(if action == "renew" { RENEWAL } else { EXPIRY })?.unwrap_or(-1);
+        let hmac = self.options.value("hmac")?.unwrap_or_default();
         self.console.line(format_args!(
             "Calling {action} token operation with hmac :{hmac} , {action}-time-period :{period}"
         ));
@@ -160,9 +161,10 @@ impl Tool<'_> {
             let request = |_| {
                 RenewDelegationTokenRequest::default().with_hmac(hmac.clone()).with_renew_period_ms(period)
             };
-            let renewed = self.client.call("renewDelegationToken", Destination::Any, request, |_, answer| {
-                Error::check(answer.error_code, None).map(|()| answer.expiry_timestamp_ms)
-            });
+            let renewed =
+                self.client.call("renewDelegationToken", Destination::Any, request, |_, response| {
+                    Error::check(response.error_code, None).map(|()| response.expiry_timestamp_ms)
+                });
             renewed.await
         } else {
             let request = |_| {
@@ -171,8 +173,8 @@ impl Tool<'_> {
                     .with_expiry_time_period_ms(period)
             };
             let expired =
-                self.client.call("expireDelegationToken", Destination::Any, request, |_, answer| {
-                    Error::check(answer.error_code, None).map(|()| answer.expiry_timestamp_ms)
+                self.client.call("expireDelegationToken", Destination::Any, request, |_, response| {
+                    Error::check(response.error_code, None).map(|()| response.expiry_timestamp_ms)
                 });
             expired.await
         };
@@ -183,23 +185,23 @@ impl Tool<'_> {
     }
 
     async fn describe(&mut self) -> Result<()> {
-        let owners = self.given.principals(OWNER)?;
+        let owners = self.options.principals(OWNER)?;
         self.console.line(match owners.is_empty() {
             true => "Calling describe token operation for current user.".to_owned(),
             false => format!("Calling describe token operation for owners: [{}]", java::join(&owners, ", ")),
         });
         let request = |_| {
-            let wanted = owners.iter().map(|one| {
+            let owner_filters = owners.iter().map(|one| {
                 let owner = DescribeDelegationTokenOwner::default().with_principal_type(text(one.kind()));
                 owner.with_principal_name(text(one.name()))
             });
             // An empty list selects no token. Without a list, the broker returns all that the user may see.
             DescribeDelegationTokenRequest::default()
-                .with_owners((!owners.is_empty()).then(|| wanted.collect()))
+                .with_owners((!owners.is_empty()).then(|| owner_filters.collect()))
         };
         let described =
-            self.client.call("describeDelegationToken", Destination::Any, request, |_, answer| {
-                Error::check(answer.error_code, None).map(|()| answer.tokens)
+            self.client.call("describeDelegationToken", Destination::Any, request, |_, response| {
+                Error::check(response.error_code, None).map(|()| response.tokens)
             });
         let tokens = described.await.map_err(Exception::from_future)?.into_iter().map(|one| Token {
             id: one.token_id.to_string(),
@@ -223,7 +225,7 @@ impl Tool<'_> {
     }
 
     fn print(&mut self, tokens: &[Token]) {
-        let head =
+        let headings =
             ["TOKENID", "HMAC", "OWNER", "REQUESTER", "RENEWERS", "ISSUEDATE", "EXPIRYDATE", "MAXDATE"];
         let rows = tokens.iter().map(|Token { id, hmac, owner, requester, renewers, times }| {
             let [issue, expiry, max] = times.map(|time| show_time(time, self.zone));
@@ -231,7 +233,7 @@ impl Tool<'_> {
             let renewers = format!("[{}]", java::join(renewers, ", "));
             [id.clone(), hmac, owner.to_string(), requester.to_string(), renewers, issue, expiry, max]
         });
-        for row in [head.map(str::to_owned)].into_iter().chain(rows) {
+        for row in [headings.map(str::to_owned)].into_iter().chain(rows) {
             let cells = row.iter().zip([15, 30, 15, 15, 25, 15, 15, 15]);
             let cells: Vec<_> = cells.map(|(cell, width)| format!("{cell:width$}")).collect();
             self.console.line(format_args!("\n{}", cells.join(" ")));

@@ -31,13 +31,13 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    given.require(&["bootstrap-server", "offset-json-file"])?;
-    let client = connect(&Settings::of(&given)?)?;
-    let wanted = partition_file::offsets(given.value("offset-json-file")?.unwrap_or_default())?;
+    let options = SYNTAX.parse(args)?;
+    options.require(&["bootstrap-server", "offset-json-file"])?;
+    let client = connect(&Settings::of(&options)?)?;
+    let offsets = partition_file::offsets(options.value("offset-json-file")?.unwrap_or_default())?;
     console.line("Executing records delete operation");
     console.flush();
-    let deleted = wait(delete(&client, wanted));
+    let deleted = wait(delete(&client, offsets));
     console.line("Records delete operation completed:");
     for (at, result) in deleted {
         match result {
@@ -53,10 +53,10 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 /// Deletes the records before the given offset in each partition. Returns the new log start offsets.
 async fn delete(
     client: &Client,
-    wanted: BTreeMap<TopicPartition, i64>,
+    offsets: BTreeMap<TopicPartition, i64>,
 ) -> Vec<(TopicPartition, Result<i64>)> {
     let mut deleted = Vec::new();
-    for (at, offset) in wanted {
+    for (at, offset) in offsets {
         let starts = client.delete_records(vec![at.clone()], offset).await.map_err(Exception::from);
         let missing = || Exception::illegal_argument("The response has no partition");
         let result = starts.and_then(|mut starts| starts.remove(&at).ok_or_else(missing));

@@ -72,10 +72,10 @@ struct Settings {
 }
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    given.require(&["files"])?;
-    let settings = settings(&given)?;
-    let files = java::split(given.value("files")?.unwrap_or_default(), ',');
+    let options = SYNTAX.parse(args)?;
+    options.require(&["files"])?;
+    let settings = settings(&options)?;
+    let files = java::split(options.value("files")?.unwrap_or_default(), ',');
     match files::dump(&files, &settings, console, &mut io::stderr()) {
         Err(error) if console.is_open() => Err(exception(error).into()),
         // The pipe was closed, for example by `head`.
@@ -90,10 +90,10 @@ fn exception(error: anyhow::Error) -> Exception {
     error.downcast().unwrap_or_else(|_| Exception::kafka(text))
 }
 
-fn settings(given: &ParsedOptions) -> Result<Settings> {
-    let decoder = decoder(given)?;
+fn settings(options: &ParsedOptions) -> Result<Settings> {
+    let decoder = decoder(options)?;
     let size = |name| {
-        let size = given.number::<i32>(name)?;
+        let size = options.number::<i32>(name)?;
         size.map(|size| {
             u64::try_from(size).map_err(|_| Exception::illegal_argument(format!("Invalid size: {size}")))
         })
@@ -101,17 +101,17 @@ fn settings(given: &ParsedOptions) -> Result<Settings> {
     };
     Ok(Settings {
         decoder,
-        deep: given.has("deep-iteration") || decoder.is_some(),
-        skip_metadata: given.has("skip-record-metadata"),
+        deep: options.has("deep-iteration") || decoder.is_some(),
+        skip_metadata: options.has("skip-record-metadata"),
         max_bytes: size("max-bytes")?.filter(|size| *size < i32::MAX as u64),
         max_message_size: size("max-message-size")?.unwrap_or(5 << 20),
-        index_sanity_check: given.has("index-sanity-check"),
-        verify_index_only: given.has("verify-index-only"),
+        index_sanity_check: options.has("index-sanity-check"),
+        verify_index_only: options.has("verify-index-only"),
     })
 }
 
 /// Returns the decoder, if keys and values must be printed. The order of the options does not matter.
-fn decoder(given: &ParsedOptions) -> Result<Option<Decoder>> {
+fn decoder(options: &ParsedOptions) -> Result<Option<Decoder>> {
     for (option, decoder) in [
         ("offsets-decoder", Decoder::Offsets),
         ("transaction-log-decoder", Decoder::Transactions),
@@ -119,12 +119,12 @@ fn decoder(given: &ParsedOptions) -> Result<Option<Decoder>> {
         ("remote-log-metadata-decoder", Decoder::RemoteSegments),
         ("share-group-state-decoder", Decoder::ShareGroups),
     ] {
-        if given.has(option) {
+        if options.has(option) {
             return Ok(Some(decoder));
         }
     }
     let plain = |option| {
-        let Some(class) = given.value(option)? else { return Ok(PrimitiveDecoder::Text) };
+        let Some(class) = options.value(option)? else { return Ok(PrimitiveDecoder::Text) };
         PrimitiveDecoder::by_class(class).ok_or_else(|| {
             let text = format!(
                 "Failed to load decoder class: {class} is not one of Kafka's text and number decoders"
@@ -134,7 +134,7 @@ fn decoder(given: &ParsedOptions) -> Result<Option<Decoder>> {
     };
     let decoder = Decoder::Plain { key: plain("key-decoder-class")?, value: plain("value-decoder-class")? };
     let printed = ["print-data-log", "key-decoder-class", "value-decoder-class"];
-    Ok(printed.iter().any(|option| given.has(option)).then_some(decoder))
+    Ok(printed.iter().any(|option| options.has(option)).then_some(decoder))
 }
 
 /// Returns a number in the notation of Java's `OptionalLong`.

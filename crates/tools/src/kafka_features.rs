@@ -82,38 +82,41 @@ const ELR_VERSION: &str = "eligible.leader.replicas.version";
 type Levels = BTreeMap<String, i16>;
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let call = PROGRAM.parse(args).map_err(|stop| match stop {
-        ParseExit::InvalidArguments { message, .. } => wrong_call(&message),
+    let command = PROGRAM.parse(args).map_err(|stop| match stop {
+        ParseExit::InvalidArguments { message, .. } => usage_error(&message),
         help => help.exit(0),
     })?;
-    let done = match call.command {
-        "version-mapping" => tables::version_mapping(&call, console).map_err(Exception::terse),
-        "feature-dependencies" => tables::dependencies(&call, console).map_err(Exception::terse),
-        _ if call.has("bootstrap-server") || call.has("bootstrap-controller") => {
-            wait(execute(&call, console))
+    let done = match command.name {
+        "version-mapping" => tables::version_mapping(&command, console).map_err(Exception::terse),
+        "feature-dependencies" => tables::dependencies(&command, console).map_err(Exception::terse),
+        _ if command.has("bootstrap-server") || command.has("bootstrap-controller") => {
+            wait(execute(&command, console))
         }
-        _ => return Err(wrong_call("You must specify either --bootstrap-controller or --bootstrap-server.")),
+        _ => {
+            return Err(usage_error("You must specify either --bootstrap-controller or --bootstrap-server."));
+        }
     };
     console.flush();
     done.map_err(|error| Exit::refused(format!("{error}\n")))
 }
 
-fn wrong_call(message: &str) -> Exit {
+fn usage_error(message: &str) -> Exit {
     Exit::refused(format!("Command line error: {message}. Type --help for help.\n"))
 }
 
-async fn execute(call: &ParsedCommand, console: &mut Console) -> Result<()> {
-    let settings = Settings::load(call.value("command-config"))?;
-    let settings = settings.with_nodes(call.value("bootstrap-controller"), call.value("bootstrap-server"));
+async fn execute(command: &ParsedCommand, console: &mut Console) -> Result<()> {
+    let settings = Settings::load(command.value("command-config"))?;
+    let settings =
+        settings.with_nodes(command.value("bootstrap-controller"), command.value("bootstrap-server"));
     let client = connect(&settings)?;
-    if call.command == "describe" {
-        return describe(&client, call, console).await;
+    if command.name == "describe" {
+        return describe(&client, command, console).await;
     }
-    let levels = levels(call, console).map_err(Exception::terse)?;
-    check(call, &levels).map_err(Exception::terse)?;
-    let errors = update(&client, call, &levels).await;
+    let levels = levels(command, console).map_err(Exception::terse)?;
+    check(command, &levels).map_err(Exception::terse)?;
+    let errors = update(&client, command, &levels).await;
     for (feature, level) in &levels {
-        console.line(outcome(call, feature, *level, errors.get(feature)));
+        console.line(outcome(command, feature, *level, errors.get(feature)));
     }
     match errors.len() {
         0 => Ok(()),
@@ -121,8 +124,8 @@ async fn execute(call: &ParsedCommand, console: &mut Console) -> Result<()> {
     }
 }
 
-async fn describe(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<()> {
-    let to = match call.value("node-id").map(java::parse_int).transpose()? {
+async fn describe(client: &Client, command: &ParsedCommand, console: &mut Console) -> Result<()> {
+    let to = match command.value("node-id").map(java::parse_int).transpose()? {
         Some(id) if id < 0 => {
             return Err(Exception::terse(format!("Invalid node id {id}: must be non-negative.")));
         }
@@ -133,15 +136,15 @@ async fn describe(client: &Client, call: &ParsedCommand, console: &mut Console) 
         let software = ApiVersionsRequest::default().with_client_software_name("ottla".into());
         software.with_client_software_version(env!("CARGO_PKG_VERSION").into())
     };
-    let answer = client.call("describeFeatures", to, request, |_, answer| {
-        Exception::check(answer.error_code, None).map(|()| answer)
+    let response = client.call("describeFeatures", to, request, |_, response| {
+        Exception::check(response.error_code, None).map(|()| response)
     });
-    let mut answer = answer.await.map_err(Exception::wrap_in_execution_exception)?;
-    answer.supported_features.shared_sort_by_key(|feature| feature.name.to_string());
-    let epoch = or_dash(Some(answer.finalized_features_epoch).filter(|epoch| *epoch >= 0));
-    for feature in &answer.supported_features {
+    let mut response = response.await.map_err(Exception::wrap_in_execution_exception)?;
+    response.supported_features.shared_sort_by_key(|feature| feature.name.to_string());
+    let epoch = or_dash(Some(response.finalized_features_epoch).filter(|epoch| *epoch >= 0));
+    for feature in &response.supported_features {
         let name = feature.name.as_str();
-        let finalized = answer.finalized_features.iter().find(|finalized| finalized.name == feature.name);
+        let finalized = response.finalized_features.iter().find(|finalized| finalized.name == feature.name);
         let levels =
             [feature.min_version, feature.max_version, finalized.map_or(0, |it| it.max_version_level)];
         let [min, max, finalized] = levels.map(|level| match Release::of_level(level) {
@@ -180,22 +183,22 @@ pub fn parse_release(name: &str) -> Result<Release, String> {
 }
 
 /// Returns the levels that the options ask for.
-fn levels(call: &ParsedCommand, console: &mut Console) -> Result<Levels, String> {
-    if let Some(name) = call.value("release-version") {
-        if call.has("metadata") || call.has("feature") {
+fn levels(command: &ParsedCommand, console: &mut Console) -> Result<Levels, String> {
+    if let Some(name) = command.value("release-version") {
+        if command.has("metadata") || command.has("feature") {
             return Err("Can not specify `release-version` with other feature flags.".into());
         }
         let mut levels = tables::levels_of(parse_release(name)?);
-        levels.retain(|_, level| *level > 0 || call.command != "upgrade");
+        levels.retain(|_, level| *level > 0 || command.name != "upgrade");
         return Ok(levels);
     }
     let mut levels = Levels::new();
-    if let Some(name) = call.value("metadata") {
+    if let Some(name) = command.value("metadata") {
         console.line(" `metadata` flag is deprecated and may be removed in a future release.");
         levels.insert(METADATA_VERSION.into(), parse_release(name)?.level);
     }
-    for given in call.values("feature") {
-        let (name, level) = if call.command == "disable" { (given, 0) } else { parse_feature(given)? };
+    for argument in command.values("feature") {
+        let (name, level) = if command.name == "disable" { (argument, 0) } else { parse_feature(argument)? };
         if levels.insert(name.into(), level).is_some() {
             return Err(format!("Feature {name} was specified more than once."));
         }
@@ -204,11 +207,11 @@ fn levels(call: &ParsedCommand, console: &mut Console) -> Result<Levels, String>
 }
 
 /// Refuses levels that Kafka's admin client does not send.
-fn check(call: &ParsedCommand, levels: &Levels) -> Result<(), String> {
+fn check(command: &ParsedCommand, levels: &Levels) -> Result<(), String> {
     Err(match levels.values().min() {
-        None => format!("You must specify at least one feature to {}", call.command),
+        None => format!("You must specify at least one feature to {}", command.name),
         Some(level) if *level < 0 => "Cannot specify a negative version level.".into(),
-        Some(0) if call.command == "upgrade" => {
+        Some(0) if command.name == "upgrade" => {
             "The upgradeType flag should be set to SAFE_DOWNGRADE or UNSAFE_DOWNGRADE when the provided \
              maxVersionLevel:0 is < 1."
                 .into()
@@ -219,11 +222,11 @@ fn check(call: &ParsedCommand, levels: &Levels) -> Result<(), String> {
 }
 
 /// Sends UpdateFeatures. Returns the error of each feature that failed.
-async fn update(client: &Client, call: &ParsedCommand, levels: &Levels) -> BTreeMap<String, Exception> {
+async fn update(client: &Client, command: &ParsedCommand, levels: &Levels) -> BTreeMap<String, Exception> {
     // The protocol's codes: 1 is an upgrade, 2 a safe downgrade, and 3 an unsafe downgrade.
-    let upgrade_type: i8 = match call.command {
+    let upgrade_type: i8 = match command.name {
         "upgrade" => 1,
-        _ if call.has("unsafe") => 3,
+        _ if command.has("unsafe") => 3,
         _ => 2,
     };
     if levels.get(ELR_VERSION).is_some_and(|level| *level > 0)
@@ -243,18 +246,18 @@ async fn update(client: &Client, call: &ParsedCommand, levels: &Levels) -> BTree
             update.with_max_version_level(**level).with_upgrade_type(upgrade_type)
         });
         let request = UpdateFeaturesRequest::default().with_feature_updates(updates.collect());
-        request.with_validate_only(call.has("dry-run"))
+        request.with_validate_only(command.has("dry-run"))
     };
-    let answer = client.call("updateFeatures", Destination::Controller, request, |_, answer| {
-        Exception::check(answer.error_code, answer.error_message.as_deref())?;
+    let response = client.call("updateFeatures", Destination::Controller, request, |_, response| {
+        Exception::check(response.error_code, response.error_message.as_deref())?;
         // Only response versions before 2 have per-feature results.
-        let failed = answer.results.iter().filter_map(|result| {
+        let failed = response.results.iter().filter_map(|result| {
             let error = Exception::check(result.error_code, result.error_message.as_deref()).err()?;
             Some((result.feature.to_string(), error))
         });
         Ok(failed.collect_tree::<BTreeMap<_, _>>())
     });
-    answer.await.unwrap_or_else(|error: Exception| {
+    response.await.unwrap_or_else(|error: Exception| {
         levels.keys().map(|name| (name.clone(), error.clone())).collect_tree()
     })
 }
@@ -273,10 +276,10 @@ async fn max_broker_min_isr(client: &Client) -> Option<u32> {
 }
 
 /// Returns the line that tells the outcome for a feature.
-fn outcome(call: &ParsedCommand, feature: &str, level: i16, error: Option<&Exception>) -> String {
-    let verb = call.command;
+fn outcome(command: &ParsedCommand, feature: &str, level: i16, error: Option<&Exception>) -> String {
+    let verb = command.name;
     let target = if verb == "disable" { String::new() } else { format!(" to {level}") };
-    match (error, call.has("dry-run")) {
+    match (error, command.has("dry-run")) {
         (None, false) => format!("{feature} was {verb}d{target}."),
         (None, true) => format!("{feature} can be {verb}d{target}."),
         (Some(error), false) => format!("Could not {verb} {feature}{target}. {error}"),

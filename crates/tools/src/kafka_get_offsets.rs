@@ -58,31 +58,31 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    given.require(&["bootstrap-server"])?;
-    check_servers(&given, given.value("bootstrap-server")?.unwrap_or_default())?;
-    let spec = spec(given.value("time")?.unwrap_or("latest"))?;
-    let rules = rules(&given)?;
-    let mut settings = Settings::of(&given)?;
+    let options = SYNTAX.parse(args)?;
+    options.require(&["bootstrap-server"])?;
+    check_servers(&options, options.value("bootstrap-server")?.unwrap_or_default())?;
+    let spec = spec(options.value("time")?.unwrap_or("latest"))?;
+    let rules = rules(&options)?;
+    let mut settings = Settings::of(&options)?;
     settings.set("client.id", "GetOffsetShell");
     let client = connect(&settings)?;
-    let found = wait(offsets(&client, &rules, given.has("exclude-internal-topics"), spec))?;
-    for (at, offset) in found {
+    let partition_offsets = wait(offsets(&client, &rules, options.has("exclude-internal-topics"), spec))?;
+    for (at, offset) in partition_offsets {
         console.line(format_args!("{}:{}:{offset}", at.topic, at.partition));
     }
     Ok(())
 }
 
 /// Checks that every server has a port.
-fn check_servers(given: &ParsedOptions, servers: &str) -> Result<(), Exit> {
-    given.refuse_if(servers.trim().is_empty(), "Error while validating the bootstrap address\n")?;
+fn check_servers(options: &ParsedOptions, servers: &str) -> Result<(), Exit> {
+    options.refuse_if(servers.trim().is_empty(), "Error while validating the bootstrap address\n")?;
     let has_port = |server: &&str| {
         let port = server.rsplit_once(':').map_or("", |(_, port)| port);
         !port.is_empty() && port.bytes().all(|digit| digit.is_ascii_digit())
     };
     let servers = java::split(servers, ',');
     if servers.is_empty() || !servers.iter().all(has_port) {
-        return Err(given.usage("Please provide valid host:port like host1:9091,host2:9092\n"));
+        return Err(options.usage("Please provide valid host:port like host1:9091,host2:9092\n"));
     }
     Ok(())
 }
@@ -127,10 +127,10 @@ impl Rule {
 }
 
 /// Returns the selection rules. A partition is selected if any rule matches it.
-fn rules(given: &ParsedOptions) -> Result<Vec<Rule>> {
-    let Some(patterns) = given.value("topic-partitions")? else {
-        let topic = topic_pattern(given.value("topic")?.unwrap_or(".*"))?;
-        let partitions = match given.value("partitions")?.filter(|text| !text.is_empty()) {
+fn rules(options: &ParsedOptions) -> Result<Vec<Rule>> {
+    let Some(patterns) = options.value("topic-partitions")? else {
+        let topic = topic_pattern(options.value("topic")?.unwrap_or(".*"))?;
+        let partitions = match options.value("partitions")?.filter(|text| !text.is_empty()) {
             None => Partitions::All,
             Some(text) => {
                 let numbers: Result<Vec<_>, _> = java::split(text, ',').into_iter().map(str::parse).collect();
@@ -142,7 +142,7 @@ fn rules(given: &ParsedOptions) -> Result<Vec<Rule>> {
         };
         return Ok(vec![Rule { topic, partitions }]);
     };
-    if given.has("topic") || given.has("partitions") {
+    if options.has("topic") || options.has("partitions") {
         return Err(Exception::terse("--topic-partitions cannot be used with --topic or --partitions"));
     }
     java::split(patterns, ',').into_iter().map(rule).collect()
@@ -195,13 +195,13 @@ async fn offsets(
     if selected.is_empty() {
         return Err(Exception::terse("Could not match any topic-partitions with the specified filters"));
     }
-    let mut found: Vec<_> = match client.offsets(&selected, spec).await {
-        Ok(found) => found.into_iter().collect(),
+    let mut results: Vec<_> = match client.offsets(&selected, spec).await {
+        Ok(results) => results.into_iter().collect(),
         Err(_) => one_by_one(client, &selected, spec).await,
     };
-    found.retain(|(_, offset)| *offset >= 0);
-    found.sort_by_cached_key(|(at, _)| at.to_string());
-    Ok(found)
+    results.retain(|(_, offset)| *offset >= 0);
+    results.sort_by_cached_key(|(at, _)| at.to_string());
+    Ok(results)
 }
 
 /// Sends a separate request for each partition, so that an error in one does not hide the offsets of the
@@ -211,17 +211,17 @@ async fn one_by_one(
     selected: &[TopicPartition],
     spec: OffsetSpec,
 ) -> Vec<(TopicPartition, i64)> {
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     for at in selected {
         match client.offsets(std::slice::from_ref(at), spec).await {
-            Ok(offsets) => found.extend(offsets),
+            Ok(offsets) => results.extend(offsets),
             Err(error) => console::error(&format!(
                 "Skip getting offsets for topic-partition {at} due to error: {}\n",
                 Exception::from(error).with_class_name()
             )),
         }
     }
-    found
+    results
 }
 
 #[cfg(test)]

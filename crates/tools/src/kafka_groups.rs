@@ -31,15 +31,15 @@ static SYNTAX: Syntax = Syntax {
 const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse_or_usage(args)?;
-    run(&given, console).map_err(Exit::with_message)
+    let options = SYNTAX.parse_or_usage(args)?;
+    run(&options, console).map_err(Exit::with_message)
 }
 
-fn run(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
-    given.refuse_if(!given.has("bootstrap-server"), "Missing required option(s) [bootstrap-server]")?;
-    given.refuse_if(!given.has("list"), "Command must include exactly one action: --list.")?;
-    let filter = Filter::of(given)?;
-    let settings = Settings::of(given)?;
+fn run(options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+    options.refuse_if(!options.has("bootstrap-server"), "Missing required option(s) [bootstrap-server]")?;
+    options.refuse_if(!options.has("list"), "Command must include exactly one action: --list.")?;
+    let filter = Filter::of(options)?;
+    let settings = Settings::of(options)?;
     let mut groups = wait(all_groups(&settings)).map_err(|error| Exit::Printed {
         code: 1,
         out: format!("Error while executing groups command : {error}\n"),
@@ -64,18 +64,18 @@ struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    fn of(given: &'a ParsedOptions) -> Result<Self, Exit> {
-        let kind = given.value("group-type")?;
+    fn of(options: &'a ParsedOptions) -> Result<Self, Exit> {
+        let kind = options.value("group-type")?;
         if kind.is_some_and(|kind| !TYPES.contains(&canonical_name(&TYPES, kind))) {
             return Err(Exception::illegal_argument("--group-type must be a valid group type.").into());
         }
-        given.exclude("consumer", &["group-type", "protocol", "share", "streams"])?;
-        given.exclude("share", &["group-type", "protocol", "streams"])?;
-        given.exclude("streams", &["group-type", "protocol"])?;
+        options.exclude("consumer", &["group-type", "protocol", "share", "streams"])?;
+        options.exclude("share", &["group-type", "protocol", "streams"])?;
+        options.exclude("streams", &["group-type", "protocol"])?;
         Ok(Self {
-            kind: kind.or_else(|| ["share", "streams"].into_iter().find(|kind| given.has(kind))),
-            protocol: given.value("protocol")?,
-            only_consumers: given.has("consumer"),
+            kind: kind.or_else(|| ["share", "streams"].into_iter().find(|kind| options.has(kind))),
+            protocol: options.value("protocol")?,
+            only_consumers: options.has("consumer"),
         })
     }
 

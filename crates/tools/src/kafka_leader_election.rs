@@ -42,25 +42,25 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    check(&given)?;
-    let kind = election(given.value("election-type")?.unwrap_or_default())?;
+    let options = SYNTAX.parse(args)?;
+    check(&options)?;
+    let kind = election(options.value("election-type")?.unwrap_or_default())?;
     let partitions =
-        match (given.value("path-to-json-file")?, given.value("topic")?, given.number("partition")?) {
+        match (options.value("path-to-json-file")?, options.value("topic")?, options.number("partition")?) {
             (Some(file), ..) => Some(partition_file::elections(file)?),
             (None, Some(topic), Some(partition)) => Some(vec![TopicPartition::new(topic, partition)]),
             _ => None,
         };
-    let mut config = given.value("command-config")?;
-    if given.has("admin.config") {
+    let mut config = options.value("command-config")?;
+    if options.has("admin.config") {
         let advice = "Use --command-config instead.";
         console.line(format_args!(
             "Option --admin.config has been deprecated and will be removed in a future version. {advice}"
         ));
-        config = given.value("admin.config")?;
+        config = options.value("admin.config")?;
     }
     let mut settings =
-        Settings::load(config)?.with_servers(given.value("bootstrap-server")?.unwrap_or_default());
+        Settings::load(config)?.with_servers(options.value("bootstrap-server")?.unwrap_or_default());
     for (key, value) in [("default.api.timeout.ms", TIMEOUT), ("request.timeout.ms", "15000")] {
         settings.set_default(key, value);
     }
@@ -79,21 +79,21 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 /// Validates the combination of options.
-fn check(given: &ParsedOptions) -> Result<(), Exit> {
+fn check(options: &ParsedOptions) -> Result<(), Exit> {
     let missing: Vec<_> =
-        ["bootstrap-server", "election-type"].into_iter().filter(|name| !given.has(name)).collect();
+        ["bootstrap-server", "election-type"].into_iter().filter(|name| !options.has(name)).collect();
     if !missing.is_empty() {
         return Err(failed(format!("Missing required option(s): {}", missing.join(", "))).into());
     }
-    given.exclude("admin.config", &["command-config"])?;
+    options.exclude("admin.config", &["command-config"])?;
     let sources = ["topic", "all-topic-partitions", "path-to-json-file"];
-    if given.count(&sources) != 1 {
+    if options.count(&sources) != 1 {
         let sources = sources.join(", ");
         return Err(
             failed(format!("One and only one of the following options is required: {sources}")).into()
         );
     }
-    match (given.has("topic"), given.has("partition")) {
+    match (options.has("topic"), options.has("partition")) {
         (true, false) => Err(failed("Missing required option(s): partition").into()),
         (false, true) => Err(failed("Option partition is only allowed if topic is used").into()),
         _ => Ok(()),

@@ -34,27 +34,27 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    given.require(&["bootstrap-server", "describe"])?;
-    let mut settings = Settings::of(&given)?;
+    let options = SYNTAX.parse(args)?;
+    options.require(&["bootstrap-server", "describe"])?;
+    let mut settings = Settings::of(&options)?;
     settings.set_default("client.id", "log-dirs-tool");
     let client = connect(&settings)?;
-    Ok(wait(describe(&client, &given, console))?)
+    Ok(wait(describe(&client, &options, console))?)
 }
 
 /// Splits the comma-separated value of an option, and drops empty elements.
-fn list<'a>(given: &'a ParsedOptions, option: &str) -> Result<Vec<&'a str>> {
-    let values = given.value(option)?.unwrap_or_default().split(',');
+fn list<'a>(options: &'a ParsedOptions, option: &str) -> Result<Vec<&'a str>> {
+    let values = options.value(option)?.unwrap_or_default().split(',');
     Ok(values.filter(|value| !value.is_empty()).collect())
 }
 
-async fn describe(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let topics = list(given, "topic-list")?;
-    let wanted = list(given, "broker-list")?;
-    let wanted = wanted.into_iter().map(java::parse_int).collect::<Result<BTreeSet<_>, _>>()?;
+async fn describe(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let topics = list(options, "topic-list")?;
+    let requested = list(options, "broker-list")?;
+    let requested = requested.into_iter().map(java::parse_int).collect::<Result<BTreeSet<_>, _>>()?;
     let cluster = client.cluster().await.map_err(Exception::from_future)?;
     let all: BTreeSet<NodeId> = cluster.nodes.iter().map(|node| node.id).collect();
-    let missing: Vec<_> = wanted.difference(&all).copied().collect();
+    let missing: Vec<_> = requested.difference(&all).copied().collect();
     let show = |ids: &mut dyn Iterator<Item = NodeId>| java::join(&ids.collect::<Vec<_>>(), ",");
     if !missing.is_empty() {
         let missing = show(&mut missing.into_iter());
@@ -63,7 +63,7 @@ async fn describe(client: &Client, given: &ParsedOptions, console: &mut Console)
             "ERROR: The given brokers do not exist from --broker-list: {missing}. Current existent brokers: {all}"
         )));
     }
-    let brokers = if wanted.is_empty() { all } else { wanted };
+    let brokers = if requested.is_empty() { all } else { requested };
     console.line("Querying brokers for log directories information");
     console.flush();
     let mut described = Vec::new();

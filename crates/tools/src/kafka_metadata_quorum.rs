@@ -57,39 +57,40 @@ static PROGRAM: Program = Program {
 };
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let call = PROGRAM.parse(args).map_err(|stop| stop.exit(0))?;
-    execute(&call, console).map_err(Exit::with_terse_message)
+    let command = PROGRAM.parse(args).map_err(|stop| stop.exit(0))?;
+    execute(&command, console).map_err(Exit::with_terse_message)
 }
 
-fn execute(call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
-    let file = call.value("command-config");
+fn execute(command: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
+    let file = command.value("command-config");
     if let Some(file) = file.filter(|file| !std::path::Path::new(file).exists()) {
         return Err(Exception::terse(format!("Properties file {file} does not exists!")).into());
     }
-    let id = call.value("controller-id").map(java::parse_int).transpose()?;
+    let id = command.value("controller-id").map(java::parse_int).transpose()?;
     let properties = Settings::load(file)?;
-    let settings =
-        properties.clone().with_nodes(call.value("bootstrap-controller"), call.value("bootstrap-server"));
+    let settings = properties
+        .clone()
+        .with_nodes(command.value("bootstrap-controller"), command.value("bootstrap-server"));
     let client = connect(&settings)?;
-    let dry_run = call.has("dry-run");
+    let dry_run = command.has("dry-run");
     Ok(wait(async {
-        match (call.command, id) {
+        match (command.name, id) {
             ("add-controller", _) if file.is_none() => Err(Exception::terse(
                 "You must supply the configuration file of the controller you are adding when using add-controller.",
             )),
             ("add-controller", _) => change::add(&client, &properties, dry_run, console).await,
             ("remove-controller", Some(id)) => {
-                let directory = call.value("controller-directory-id").unwrap_or_default();
+                let directory = command.value("controller-directory-id").unwrap_or_default();
                 change::remove(&client, id, directory, dry_run, console).await
             }
-            _ => describe(&client, call, console).await,
+            _ => describe(&client, command, console).await,
         }
     })?)
 }
 
-async fn describe(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<()> {
-    let human_readable = call.has("human-readable");
-    match (call.has("status"), call.has("replication")) {
+async fn describe(client: &Client, command: &ParsedCommand, console: &mut Console) -> Result<()> {
+    let human_readable = command.has("human-readable");
+    match (command.has("status"), command.has("replication")) {
         (true, true) => Err(Exception::terse(
             "Only one of --status or --replication should be specified with describe sub-command",
         )),

@@ -65,42 +65,43 @@ const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
 ];
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    let action = action(&given)?;
-    wait(run(action, &given, console)).map_err(|exception| Exit::from(exception).print_to_stdout("Error"))
+    let options = SYNTAX.parse(args)?;
+    let action = action(&options)?;
+    wait(run(action, &options, console)).map_err(|exception| Exit::from(exception).print_to_stdout("Error"))
 }
 
 /// Returns the action, if the other options fit it.
-fn action(given: &ParsedOptions) -> Result<&'static str, Exit> {
-    let chosen: Vec<_> = ACTIONS.into_iter().filter(|(name, ..)| given.has(name)).collect();
+fn action(options: &ParsedOptions) -> Result<&'static str, Exit> {
+    let chosen: Vec<_> = ACTIONS.into_iter().filter(|(name, ..)| options.has(name)).collect();
     let [(action, required, further)] = chosen[..] else {
         let all = ACTIONS.map(|(name, ..)| format!("--{name}")).join(", ");
-        return Err(given.usage(format_args!("Command must include exactly one action: {all}")));
+        return Err(options.usage(format_args!("Command must include exactly one action: {all}")));
     };
-    let count = given.count(&["bootstrap-server", "bootstrap-controller"]);
-    given.refuse_if(count == 2, "Please don't specify both --bootstrap-server and --bootstrap-controller")?;
-    given.refuse_if(count == 0, "Please specify either --bootstrap-server or --bootstrap-controller")?;
-    given.require(required)?;
+    let count = options.count(&["bootstrap-server", "bootstrap-controller"]);
+    options
+        .refuse_if(count == 2, "Please don't specify both --bootstrap-server and --bootstrap-controller")?;
+    options.refuse_if(count == 0, "Please specify either --bootstrap-server or --bootstrap-controller")?;
+    options.require(required)?;
     let allowed = [&[action, "bootstrap-server", "command-config"][..], required, further].concat();
-    match given.names().find(|name| !allowed.contains(name)) {
+    match options.names().find(|name| !allowed.contains(name)) {
         Some(name) => {
-            Err(given.usage(format!("Option \"[{name}]\" can't be used with action \"[{action}]\"")))
+            Err(options.usage(format!("Option \"[{name}]\" can't be used with action \"[{action}]\"")))
         }
         None => Ok(action),
     }
 }
 
-async fn run(action: &str, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let mut settings = Settings::load(given.value("command-config")?)?;
+async fn run(action: &str, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let mut settings = Settings::load(options.value("command-config")?)?;
     settings.set_default("client.id", "reassign-partitions-tool");
     let settings =
-        settings.with_nodes(given.value("bootstrap-controller")?, given.value("bootstrap-server")?);
+        settings.with_nodes(options.value("bootstrap-controller")?, options.value("bootstrap-server")?);
     let client = connect(&settings)?;
     match action {
-        "generate" => generate::generate(&client, given, console).await,
-        "execute" => moves::execute(&client, given, console).await,
-        "verify" => moves::verify(&client, given, console).await,
-        "cancel" => moves::cancel(&client, given, console).await,
+        "generate" => generate::generate(&client, options, console).await,
+        "execute" => moves::execute(&client, options, console).await,
+        "verify" => moves::verify(&client, options, console).await,
+        "cancel" => moves::cancel(&client, options, console).await,
         _ => moves::list(&client, console).await,
     }
 }

@@ -49,69 +49,69 @@ const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "dele
 const SHARE: GroupType = GroupType { name: "Share", states: &["Stable", "Dead", "Empty"] };
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args)?;
-    check(&given)?;
-    group_tools::end(run(&given, console), "share", &given, console)
+    let options = SYNTAX.parse(args)?;
+    check(&options)?;
+    group_tools::end(run(&options, console), "share", &options, console)
 }
 
-fn run(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
-    let client = &group_tools::connect(given)?;
+fn run(options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+    let client = &group_tools::connect(options)?;
     wait(async {
-        if given.has("list") {
-            Ok(SHARE.list(client, given, console).await?)
-        } else if given.has("describe") {
-            Ok(describe::describe(client, given, console).await?)
-        } else if given.has("delete") {
-            Ok(change::delete(client, given, console).await?)
-        } else if given.has("delete-offsets") {
-            Ok(change::delete_offsets(client, given, console).await?)
+        if options.has("list") {
+            Ok(SHARE.list(client, options, console).await?)
+        } else if options.has("describe") {
+            Ok(describe::describe(client, options, console).await?)
+        } else if options.has("delete") {
+            Ok(change::delete(client, options, console).await?)
+        } else if options.has("delete-offsets") {
+            Ok(change::delete_offsets(client, options, console).await?)
         } else {
-            change::reset_offsets(client, given, console).await
+            change::reset_offsets(client, options, console).await
         }
     })
 }
 
 /// Validates the combination of options.
-fn check(given: &ParsedOptions) -> Result<(), Exit> {
-    check_available(given)?;
-    given.require(&["bootstrap-server"])?;
-    if given.has("describe") {
-        check_scope(given, "[all-groups], [group]")?;
-        check_describe(given)?;
+fn check(options: &ParsedOptions) -> Result<(), Exit> {
+    check_available(options)?;
+    options.require(&["bootstrap-server"])?;
+    if options.has("describe") {
+        check_scope(options, "[all-groups], [group]")?;
+        check_describe(options)?;
     }
-    if given.has("delete")
-        && let Some(problem) = delete_usage_error(given)
+    if options.has("delete")
+        && let Some(problem) = delete_usage_error(options)
     {
-        return Err(given.usage(format_args!("Option [delete] {problem}")));
+        return Err(options.usage(format_args!("Option [delete] {problem}")));
     }
-    if given.has("delete-offsets") && !(given.has("group") && given.has("topic")) {
-        return Err(given.usage("Option [delete-offsets] takes the following options: [group], [topic]"));
+    if options.has("delete-offsets") && !(options.has("group") && options.has("topic")) {
+        return Err(options.usage("Option [delete-offsets] takes the following options: [group], [topic]"));
     }
-    if given.has("reset-offsets") {
-        check_mode(given)?;
-        if let Some(problem) = reset_usage_error(given) {
-            return Err(given.usage(format_args!("Option [reset-offsets] {problem}")));
+    if options.has("reset-offsets") {
+        check_mode(options)?;
+        if let Some(problem) = reset_usage_error(options) {
+            return Err(options.usage(format_args!("Option [reset-offsets] {problem}")));
         }
-        check_scenario(given)?;
+        check_scenario(options)?;
     }
-    given.exclude("group", &["all-groups", "list"])?;
-    given.exclude("topic", &["list", "describe"])?;
+    options.exclude("group", &["all-groups", "list"])?;
+    options.exclude("topic", &["list", "describe"])?;
     let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
     let text = format!("Command must include exactly one action: {actions}.");
-    given.refuse_if(given.count(&ACTIONS) != 1, &text)
+    options.refuse_if(options.count(&ACTIONS) != 1, &text)
 }
 
 /// Returns the end of the error message if the options are invalid for `--delete`.
-fn delete_usage_error(given: &ParsedOptions) -> Option<&'static str> {
-    match (given.has("group"), given.has("all-groups")) {
+fn delete_usage_error(options: &ParsedOptions) -> Option<&'static str> {
+    match (options.has("group"), options.has("all-groups")) {
         (false, false) => Some("takes the options [group] or [all-groups]"),
         (true, true) => Some("takes either [group] or [all-groups], not both."),
-        _ => given.has("topic").then_some("does not take the option: [topic]"),
+        _ => options.has("topic").then_some("does not take the option: [topic]"),
     }
 }
 
 /// Returns the end of the error message if `--reset-offsets` lacks a required option.
-fn reset_usage_error(given: &ParsedOptions) -> Option<&'static str> {
+fn reset_usage_error(options: &ParsedOptions) -> Option<&'static str> {
     let needs: [(&[&str], &'static str); 4] = [
         (&["execute", "dry-run"], "takes the option: [execute] or [dry-run]"),
         (&["group"], "takes the option: [group]"),
@@ -121,5 +121,8 @@ fn reset_usage_error(given: &ParsedOptions) -> Option<&'static str> {
             "takes one of these options: [to-datetime], [to-earliest], [to-latest]",
         ),
     ];
-    needs.into_iter().find(|(one_of, _)| !one_of.iter().any(|option| given.has(option))).map(|(_, text)| text)
+    needs
+        .into_iter()
+        .find(|(one_of, _)| !one_of.iter().any(|option| options.has(option)))
+        .map(|(_, text)| text)
 }

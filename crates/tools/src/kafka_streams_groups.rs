@@ -74,65 +74,65 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 fn run(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = &SYNTAX.parse(args)?;
-    check(given)?;
-    let client = &group_tools::connect(given)?;
+    let options = &SYNTAX.parse(args)?;
+    check(options)?;
+    let client = &group_tools::connect(options)?;
     wait(async {
-        if given.has("list") {
-            Ok(STREAMS.list(client, given, console).await?)
-        } else if given.has("describe") {
-            Ok(describe::describe(client, given, console).await?)
-        } else if given.has("delete") {
-            Ok(delete::groups(client, given, console).await?)
-        } else if given.has("delete-offsets") {
-            Ok(offsets::delete(client, given, console).await?)
+        if options.has("list") {
+            Ok(STREAMS.list(client, options, console).await?)
+        } else if options.has("describe") {
+            Ok(describe::describe(client, options, console).await?)
+        } else if options.has("delete") {
+            Ok(delete::groups(client, options, console).await?)
+        } else if options.has("delete-offsets") {
+            Ok(offsets::delete(client, options, console).await?)
         } else {
-            offsets::reset(client, given, console).await
+            offsets::reset(client, options, console).await
         }
     })
 }
 
 /// Validates the combination of options.
-fn check(given: &ParsedOptions) -> Result<(), Exit> {
-    check_available(given)?;
-    given.require(&["bootstrap-server"])?;
-    check_scope(given, "[all-groups], [group]")?;
-    if given.has("describe") {
-        check_describe(given)?;
+fn check(options: &ParsedOptions) -> Result<(), Exit> {
+    check_available(options)?;
+    options.require(&["bootstrap-server"])?;
+    check_scope(options, "[all-groups], [group]")?;
+    if options.has("describe") {
+        check_describe(options)?;
     }
-    if given.has("reset-offsets") {
-        check_mode(given)?;
-        check_scenario(given)?;
+    if options.has("reset-offsets") {
+        check_mode(options)?;
+        check_scenario(options)?;
     }
     if let Some(problem) =
-        offsets_usage_error(given).or_else(|| internal_topics_usage_error(given).map(str::to_owned))
+        offsets_usage_error(options).or_else(|| internal_topics_usage_error(options).map(str::to_owned))
     {
-        return Err(given.usage(problem));
+        return Err(options.usage(problem));
     }
-    given.exclude("group", &["all-groups", "list"])?;
-    given.exclude("input-topic", &["list", "describe"])?;
+    options.exclude("group", &["all-groups", "list"])?;
+    options.exclude("input-topic", &["list", "describe"])?;
     let actions = "--list, --describe, --delete, --reset-offsets, or --delete-offsets";
     let text = format!("Command must include exactly one action: {actions}.");
-    given.refuse_if(given.count(&ACTIONS) != 1, &text)
+    options.refuse_if(options.count(&ACTIONS) != 1, &text)
 }
 
 /// Returns an error message if the offset options are invalid for the action.
-fn offsets_usage_error(given: &ParsedOptions) -> Option<String> {
-    let has_topics = given.has("input-topic") || given.has("all-input-topics");
-    let has_mode = given.has("dry-run") || given.has("execute");
-    let groups = given.values("group");
-    Some(if given.has("delete") && has_topics {
+fn offsets_usage_error(options: &ParsedOptions) -> Option<String> {
+    let has_topics = options.has("input-topic") || options.has("all-input-topics");
+    let has_mode = options.has("dry-run") || options.has("execute");
+    let groups = options.values("group");
+    Some(if options.has("delete") && has_topics {
         "Kafka Streams does not support topic-specific offset deletion from a streams group.".into()
-    } else if given.has("delete-offsets") && (!has_topics || groups.is_empty()) {
+    } else if options.has("delete-offsets") && (!has_topics || groups.is_empty()) {
         "Option [delete-offsets] takes the [group] and one of these options: [all-input-topics], [input-topic]".into()
-    } else if given.has("delete-offsets") && groups.len() > 1 {
+    } else if options.has("delete-offsets") && groups.len() > 1 {
         format!(
             "Option [delete-offsets] supports only one [group] at a time, but found: [{}]",
             groups.join(", ")
         )
-    } else if given.has("reset-offsets") && !has_mode {
+    } else if options.has("reset-offsets") && !has_mode {
         "Option [reset-offsets] takes the option: [execute] or [dry-run]".into()
-    } else if !given.has("reset-offsets") && has_mode {
+    } else if !options.has("reset-offsets") && has_mode {
         "Only Option [reset-offsets] accepts [execute] or [dry-run]".into()
     } else {
         return None;
@@ -140,17 +140,17 @@ fn offsets_usage_error(given: &ParsedOptions) -> Option<String> {
 }
 
 /// Returns an error message if the options for deleting internal topics are invalid for the action.
-fn internal_topics_usage_error(given: &ParsedOptions) -> Option<&'static str> {
-    if given.has("execute") {
+fn internal_topics_usage_error(options: &ParsedOptions) -> Option<&'static str> {
+    if options.has("execute") {
         None
-    } else if !given.has("delete-all-internal-topics") {
+    } else if !options.has("delete-all-internal-topics") {
         let text = "Option [delete-internal-topic] takes [reset-offsets] when [execute] is used.";
-        given.has("delete-internal-topic").then_some(text)
-    } else if given.has("reset-offsets") {
+        options.has("delete-internal-topic").then_some(text)
+    } else if options.has("reset-offsets") {
         Some("Option [delete-all-internal-topics] takes [execute] when [reset-offsets] is used.")
     } else {
         let text =
             "Option [delete-all-internal-topics] takes one of these options: [delete], [reset-offsets]";
-        (!given.has("delete")).then_some(text)
+        (!options.has("delete")).then_some(text)
     }
 }

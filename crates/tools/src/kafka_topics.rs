@@ -71,10 +71,10 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     if args.is_empty() {
         return Err(SYNTAX.usage("Create, delete, describe, or change a topic."));
     }
-    let given = SYNTAX.parse(args)?;
-    check(&given, console)?;
-    let client = connect(&Settings::of(&given)?)?;
-    wait(run(&client, &given, console)).map_err(|exception| {
+    let options = SYNTAX.parse(args)?;
+    check(&options, console)?;
+    let client = connect(&Settings::of(&options)?)?;
+    wait(run(&client, &options, console)).map_err(|exception| {
         console.line(format_args!("Error while executing topic command : {exception}"));
         console.flush();
         console::error(&exception.trace());
@@ -82,38 +82,39 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     })
 }
 
-async fn run(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    if given.has("create") {
-        change::create(client, given, console).await
-    } else if given.has("alter") {
-        change::alter(client, given).await
-    } else if given.has("delete") {
-        change::delete(client, given).await
-    } else if given.has("list") {
-        let names: Vec<String> = selected(client, given).await?.into_iter().map(|topic| topic.name).collect();
+async fn run(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    if options.has("create") {
+        change::create(client, options, console).await
+    } else if options.has("alter") {
+        change::alter(client, options).await
+    } else if options.has("delete") {
+        change::delete(client, options).await
+    } else if options.has("list") {
+        let names: Vec<String> =
+            selected(client, options).await?.into_iter().map(|topic| topic.name).collect();
         console.line(names.join("\n"));
         Ok(())
     } else {
-        describe::describe(client, given, console).await
+        describe::describe(client, options, console).await
     }
 }
 
 /// Validates the combination of options.
-fn check(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+fn check(options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     let text = "Command must include exactly one action: --list, --describe, --create, --alter or --delete";
-    given.refuse_if(given.count(&ACTIONS) != 1, text)?;
-    if given.has("delete-config") {
+    options.refuse_if(options.count(&ACTIONS) != 1, text)?;
+    if options.has("delete-config") {
         console::error(
             "delete-config option is no longer supported and deprecated since version 4.0. The config will be \
              fully removed in future releases.\n",
         );
     }
-    if !given.has("bootstrap-server") {
+    if !options.has("bootstrap-server") {
         return Err(Exception::illegal_argument("--bootstrap-server must be specified").into());
     }
-    if given.has("describe") && given.has("if-exists") {
-        match (given.has("topic"), given.has("topic-id")) {
-            (false, false) => return Err(given.usage("--topic or --topic-id is required to describe a topic")),
+    if options.has("describe") && options.has("if-exists") {
+        match (options.has("topic"), options.has("topic-id")) {
+            (false, false) => return Err(options.usage("--topic or --topic-id is required to describe a topic")),
             (true, true) => console.line(
                 "Only topic id will be used when both --topic and --topic-id are specified and topicId is not \
                  Uuid.ZERO_UUID",
@@ -121,23 +122,23 @@ fn check(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
             _ => {}
         }
     }
-    if !given.has("list") && !given.has("describe") {
-        given.require(&["topic"])?;
+    if !options.has("list") && !options.has("describe") {
+        options.require(&["topic"])?;
     }
-    if given.has("alter") {
-        if given.has("config") {
-            return Err(given.usage(
+    if options.has("alter") {
+        if options.has("config") {
+            return Err(options.usage(
                 "Option combination \"[[config], [bootstrap-server]]\" can't be used with option \"[alter]\" (To \
                  alter topic configurations, the kafka-configs tool can be used.)",
             ));
         }
-        given.require(&["partitions"])?;
+        options.require(&["partitions"])?;
     }
-    check_pairs(given)
+    check_pairs(options)
 }
 
 /// Rejects options that cannot be used with the action or with each other.
-fn check_pairs(given: &ParsedOptions) -> Result<(), Exit> {
+fn check_pairs(options: &ParsedOptions) -> Result<(), Exit> {
     /// Each option with the actions that it can be used with.
     const NEEDS: [(&str, &[&str]); 7] = [
         ("config", &["alter", "create"]),
@@ -152,33 +153,33 @@ fn check_pairs(given: &ParsedOptions) -> Result<(), Exit> {
         ACTIONS.into_iter().filter(|action| !allowed.contains(action)).collect()
     };
     for (option, actions) in NEEDS {
-        given.exclude(option, &other_actions(actions))?;
+        options.exclude(option, &other_actions(actions))?;
     }
-    if given.has("create") {
-        given.exclude("replica-assignment", &["partitions", "replication-factor"])?;
+    if options.has("create") {
+        options.exclude("replica-assignment", &["partitions", "replication-factor"])?;
     }
     for report in REPORTS {
-        given.exclude(report, &other_actions(&["describe"]))?;
-        given.exclude(report, &["topics-with-overrides"])?;
+        options.exclude(report, &other_actions(&["describe"]))?;
+        options.exclude(report, &["topics-with-overrides"])?;
     }
-    given.exclude("topics-with-overrides", &other_actions(&["describe"]))
+    options.exclude("topics-with-overrides", &other_actions(&["describe"]))
 }
 
 /// Returns the topics that `--topic` and `--exclude-internal` select, sorted by name.
-async fn selected(client: &Client, given: &ParsedOptions) -> Result<Vec<Topic>> {
-    let wanted = given.value("topic")?.map(topic_pattern).transpose()?;
+async fn selected(client: &Client, options: &ParsedOptions) -> Result<Vec<Topic>> {
+    let pattern = options.value("topic")?.map(topic_pattern).transpose()?;
     let mut topics = client.topics().await?;
     topics.retain(|topic| {
-        wanted.as_ref().is_none_or(|wanted| wanted.is_match(&topic.name))
-            && !(given.has("exclude-internal") && is_internal_topic(&topic.name))
+        pattern.as_ref().is_none_or(|pattern| pattern.is_match(&topic.name))
+            && !(options.has("exclude-internal") && is_internal_topic(&topic.name))
     });
     Ok(topics)
 }
 
 /// Fails if `--topic` selected no topic, unless `--if-exists` was given.
-fn ensure_found(given: &ParsedOptions, found: bool) -> Result<()> {
-    match given.value("topic")? {
-        Some(name) if !found && !name.is_empty() && !given.has("if-exists") => {
+fn ensure_found(options: &ParsedOptions, found: bool) -> Result<()> {
+    match options.value("topic")? {
+        Some(name) if !found && !name.is_empty() && !options.has("if-exists") => {
             Err(Exception::illegal_argument(format!("Topic '{name}' does not exist as expected")))
         }
         _ => Ok(()),
@@ -186,8 +187,8 @@ fn ensure_found(given: &ParsedOptions, found: bool) -> Result<()> {
 }
 
 /// Parses the value of `--topic-id`. The zero id is treated as absent.
-fn topic_id(given: &ParsedOptions) -> Result<Option<TopicId>> {
-    let Some(text) = given.value("topic-id")? else { return Ok(None) };
+fn topic_id(options: &ParsedOptions) -> Result<Option<TopicId>> {
+    let Some(text) = options.value("topic-id")? else { return Ok(None) };
     let id: TopicId = text.parse().map_err(|error| {
         Exception::illegal_argument(format!("Input string `{text}` is not a topic id: {error}"))
     })?;

@@ -96,22 +96,22 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
         console.line(KAFKA_VERSION);
         return Ok(());
     }
-    let call = PROGRAM.parse(args).map_err(|stop| stop.exit(0))?;
-    let settings = Settings::load(call.value("command-config"))
+    let command = PROGRAM.parse(args).map_err(|stop| stop.exit(0))?;
+    let settings = Settings::load(command.value("command-config"))
         .map_err(|exception| refused("Failed to load admin client properties", exception))?;
-    let client = connect(&settings.with_servers(call.value("bootstrap-server").unwrap_or_default()))?;
-    wait(run(&client, &call, console))
+    let client = connect(&settings.with_servers(command.value("bootstrap-server").unwrap_or_default()))?;
+    wait(run(&client, &command, console))
 }
 
-async fn run(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
-    match call.command {
-        "list" => list(client, call, console).await,
-        "describe" => describe(client, call.value("transactional-id").unwrap_or_default(), console).await,
-        "describe-producers" => producers(client, call, console).await,
-        "abort" => abort(client, call).await,
-        "find-hanging" => hanging::find(client, call, console).await,
+async fn run(client: &Client, command: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
+    match command.name {
+        "list" => list(client, command, console).await,
+        "describe" => describe(client, command.value("transactional-id").unwrap_or_default(), console).await,
+        "describe-producers" => producers(client, command, console).await,
+        "abort" => abort(client, command).await,
+        "find-hanging" => hanging::find(client, command, console).await,
         _ => {
-            let id = call.value("transactionalId").unwrap_or_default();
+            let id = command.value("transactionalId").unwrap_or_default();
             let text = format!("Failed to force terminate transactionalId `{id}`");
             client.fence(id).await.map_err(|exception| refused(&text, exception))
         }
@@ -125,32 +125,32 @@ fn refused(text: &str, error: impl Into<Exception>) -> Exit {
 }
 
 /// Returns the value of an option as a number.
-fn number<T: std::str::FromStr>(call: &ParsedCommand, name: &str) -> Result<Option<T>, Exit> {
-    let Some(text) = call.value(name) else { return Ok(None) };
+fn number<T: std::str::FromStr>(command: &ParsedCommand, name: &str) -> Result<Option<T>, Exit> {
+    let Some(text) = command.value(name) else { return Ok(None) };
     let wrong = |_| Exit::refused(format!("argument --{name}: could not convert '{text}' to a number\n"));
     text.parse().map(Some).map_err(wrong)
 }
 
-fn partition(call: &ParsedCommand) -> Result<TopicPartition, Exit> {
-    let partition = number(call, "partition")?.unwrap_or_default();
-    Ok(TopicPartition::new(call.value("topic").unwrap_or_default(), partition))
+fn partition(command: &ParsedCommand) -> Result<TopicPartition, Exit> {
+    let partition = number(command, "partition")?.unwrap_or_default();
+    Ok(TopicPartition::new(command.value("topic").unwrap_or_default(), partition))
 }
 
 fn now() -> i64 {
     SystemClock::new().wall().0
 }
 
-async fn list(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
+async fn list(client: &Client, command: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
     let filter = TransactionFilter {
-        duration: number(call, "duration-filter")?,
-        pattern: call.value("transactional-id-pattern").map(str::to_owned),
+        duration: number(command, "duration-filter")?,
+        pattern: command.value("transactional-id-pattern").map(str::to_owned),
         producers: Vec::new(),
     };
-    let found = client.transactions(&filter).await;
-    let found = found.map_err(|exception| refused("Failed to list transactions", exception))?;
+    let listings = client.transactions(&filter).await;
+    let listings = listings.map_err(|exception| refused("Failed to list transactions", exception))?;
     let mut rows =
         vec![["TransactionalId", "Coordinator", "ProducerId", "TransactionState"].map(str::to_owned)];
-    rows.extend(found.into_iter().map(|(coordinator, listing)| {
+    rows.extend(listings.into_iter().map(|(coordinator, listing)| {
         let id = listing.transactional_id.to_string();
         let state = listing.transaction_state.to_string();
         [id, coordinator.to_string(), listing.producer_id.0.to_string(), state]
@@ -170,7 +170,7 @@ async fn describe(client: &Client, id: &str, console: &mut Console) -> Result<()
     };
     let partitions = transaction_partitions(&state).collect();
     let partitions = java::partition_order(partitions, |at| at);
-    let head = [
+    let headings = [
         "CoordinatorId",
         "TransactionalId",
         "ProducerId",
@@ -192,18 +192,18 @@ async fn describe(client: &Client, id: &str, console: &mut Console) -> Result<()
         duration,
         java::join(&partitions, ","),
     ];
-    table::print_with_tabs(&[head.map(str::to_owned), row], console);
+    table::print_with_tabs(&[headings.map(str::to_owned), row], console);
     Ok(())
 }
 
-async fn producers(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
-    let at = partition(call)?;
-    let broker = number(call, "broker-id")?;
-    let found = client.producers(std::slice::from_ref(&at), broker).await.map_err(|exception| {
-        let place = broker.map_or_else(|| "leader".to_owned(), |id| format!("broker {id}"));
-        refused(&format!("Failed to describe producers for partition {at} on {place}"), exception)
+async fn producers(client: &Client, command: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
+    let at = partition(command)?;
+    let broker = number(command, "broker-id")?;
+    let states = client.producers(std::slice::from_ref(&at), broker).await.map_err(|exception| {
+        let target = broker.map_or_else(|| "leader".to_owned(), |id| format!("broker {id}"));
+        refused(&format!("Failed to describe producers for partition {at} on {target}"), exception)
     })?;
-    let head = [
+    let headings = [
         "ProducerId",
         "ProducerEpoch",
         "LatestCoordinatorEpoch",
@@ -211,8 +211,8 @@ async fn producers(client: &Client, call: &ParsedCommand, console: &mut Console)
         "LastTimestamp",
         "CurrentTransactionStartOffset",
     ];
-    let mut rows = vec![head.map(str::to_owned)];
-    rows.extend(found.into_iter().flat_map(|(_, producers)| producers).map(|producer| {
+    let mut rows = vec![headings.map(str::to_owned)];
+    rows.extend(states.into_iter().flat_map(|(_, producers)| producers).map(|producer| {
         let start = producer.current_txn_start_offset;
         [
             producer.producer_id.0.to_string(),
@@ -229,18 +229,18 @@ async fn producers(client: &Client, call: &ParsedCommand, console: &mut Console)
 
 /// Aborts a transaction on one partition. The transaction is identified by its start offset, or by its
 /// producer and coordinator epoch.
-async fn abort(client: &Client, call: &ParsedCommand) -> Result<(), Exit> {
-    let at = partition(call)?;
+async fn abort(client: &Client, command: &ParsedCommand) -> Result<(), Exit> {
+    let at = partition(command)?;
     let missing = |name| Exit::refused(format!("Missing required argument --{name}\n"));
-    let abort = match (number(call, "start-offset")?, number(call, "producer-id")?) {
+    let abort = match (number(command, "start-offset")?, number(command, "producer-id")?) {
         (Some(start), _) => open_transaction(client, at, start).await?,
         (None, Some(producer_id)) => AbortTransactionSpec {
             at,
             producer_id,
-            producer_epoch: number(call, "producer-epoch")?.ok_or_else(|| missing("producer-epoch"))?,
+            producer_epoch: number(command, "producer-epoch")?.ok_or_else(|| missing("producer-epoch"))?,
             // A transaction without any marker has coordinator epoch -1. Use 0 instead, which every leader
             // accepts.
-            coordinator_epoch: number::<i32>(call, "coordinator-epoch")?
+            coordinator_epoch: number::<i32>(command, "coordinator-epoch")?
                 .ok_or_else(|| missing("coordinator-epoch"))?
                 .max(0),
         },
@@ -261,11 +261,11 @@ async fn open_transaction(
     at: TopicPartition,
     start: i64,
 ) -> Result<AbortTransactionSpec, Exit> {
-    let found = client.producers(std::slice::from_ref(&at), None).await;
+    let states = client.producers(std::slice::from_ref(&at), None).await;
     let text = format!("Failed to validate producer state for partition {at}");
-    let found = found.map_err(|exception| refused(&text, exception))?;
+    let states = states.map_err(|exception| refused(&text, exception))?;
     let begins = |producer: &ProducerState| producer.current_txn_start_offset == start && start >= 0;
-    let Some(producer) = found.into_iter().flat_map(|(_, producers)| producers).find(begins) else {
+    let Some(producer) = states.into_iter().flat_map(|(_, producers)| producers).find(begins) else {
         let text =
             format!("Could not find any open transactions starting at offset {start} on partition {at}\n");
         return Err(Exit::refused(text));

@@ -68,7 +68,7 @@ const VERSION: Opt = flag("version", "Prints the version of Kafka whose tool thi
 #[derive(Debug)]
 pub(crate) struct ParsedOptions {
     syntax: &'static Syntax,
-    found: Vec<(&'static str, Option<String>)>,
+    entries: Vec<(&'static str, Option<String>)>,
 }
 
 impl Syntax {
@@ -78,14 +78,14 @@ impl Syntax {
     /// # Errors
     /// The tool must exit, after printing the usage, the version, or an error about an invalid argument.
     pub(crate) fn parse(&'static self, args: &[String]) -> Result<ParsedOptions, Exit> {
-        let given = self.parse_options(args)?;
-        if args.is_empty() || given.has(HELP.name) {
-            return Err(given.usage(self.about));
+        let options = self.parse_options(args)?;
+        if args.is_empty() || options.has(HELP.name) {
+            return Err(options.usage(self.about));
         }
-        if given.has(VERSION.name) {
+        if options.has(VERSION.name) {
             return Err(Exit::Printed { code: 0, out: format!("{KAFKA_VERSION}\n"), err: String::new() });
         }
-        Ok(given)
+        Ok(options)
     }
 
     /// Same as [`parse`](Self::parse), for tools that print their usage after an invalid argument.
@@ -97,7 +97,7 @@ impl Syntax {
     }
 
     fn parse_options(&'static self, args: &[String]) -> Result<ParsedOptions> {
-        let mut found = Vec::new();
+        let mut entries = Vec::new();
         let mut args = args.iter().peekable();
         while let Some(arg) = args.next() {
             if arg == "--" {
@@ -113,7 +113,7 @@ impl Syntax {
             };
             let Some(option) = self.option(name) else {
                 let known = self.options.iter().chain([&HELP, &VERSION]).map(|option| option.name);
-                hints::argument("--", name, known);
+                hints::suggest_argument("--", name, known);
                 return Err(unrecognized(arg, name));
             };
             let value = match option.value {
@@ -122,9 +122,9 @@ impl Syntax {
                 ValueKind::Required(_) => Some(args.next().ok_or_else(|| lacks_value(name))?.clone()),
                 ValueKind::Optional(_) => args.next_if(|next| !looks_like_an_option(next)).cloned(),
             };
-            found.push((option.name, value));
+            entries.push((option.name, value));
         }
-        Ok(ParsedOptions { syntax: self, found })
+        Ok(ParsedOptions { syntax: self, entries })
     }
 
     fn option(&self, name: &str) -> Option<&Opt> {
@@ -178,17 +178,17 @@ fn unrecognized(arg: &str, name: &str) -> Exception {
 impl ParsedOptions {
     /// True if the option was given.
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.found.iter().any(|(found, _)| *found == name)
+        self.entries.iter().any(|(found, _)| *found == name)
     }
 
     /// Returns the names of all given options, in the order of the command line.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
-        self.found.iter().map(|(name, _)| *name)
+        self.entries.iter().map(|(name, _)| *name)
     }
 
     /// Returns all values of an option, in their order.
     pub(crate) fn values(&self, name: &str) -> Vec<&str> {
-        let found = self.found.iter().filter(|(found, _)| *found == name);
+        let found = self.entries.iter().filter(|(found, _)| *found == name);
         found.filter_map(|(_, value)| value.as_deref()).collect()
     }
 
@@ -197,7 +197,7 @@ impl ParsedOptions {
         &'a self,
         names: &'a [&str],
     ) -> impl Iterator<Item = (&'static str, Option<&'a str>)> {
-        let found = self.found.iter().filter(|(found, _)| names.contains(found));
+        let found = self.entries.iter().filter(|(found, _)| names.contains(found));
         found.map(|(name, value)| (*name, value.as_deref()))
     }
 

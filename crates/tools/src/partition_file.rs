@@ -16,7 +16,7 @@ const OPERATION: &str = "org.apache.kafka.tools.AdminOperationException";
 /// Java exception class for missing fields and wrong types.
 const MAPPING: &str = "com.fasterxml.jackson.databind.JsonMappingException";
 
-fn wrong(text: impl Into<String>) -> Exception {
+fn operation_error(text: impl Into<String>) -> Exception {
     Exception::new(OPERATION, text)
 }
 
@@ -40,31 +40,33 @@ pub(crate) fn offsets(file: &str) -> Result<BTreeMap<TopicPartition, i64>> {
 
 /// Parses a JSON object whose version is 1 or missing.
 fn versioned(text: &str) -> Result<Map<String, Value>> {
-    let file = match serde_json::from_str(text).map_err(|_| wrong("The input string is not a valid JSON"))? {
+    let file = match serde_json::from_str(text)
+        .map_err(|_| operation_error("The input string is not a valid JSON"))?
+    {
         Value::Object(file) => file,
         other => return Err(malformed(&other, "object")),
     };
     match file.get("version").filter(|version| version.as_i64() != Some(1)) {
-        Some(version) => Err(wrong(format!("Not supported version field value {version}"))),
+        Some(version) => Err(operation_error(format!("Not supported version field value {version}"))),
         None => Ok(file),
     }
 }
 
 fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>> {
     let file = versioned(text)?;
-    let list = file.get("partitions").ok_or_else(|| wrong("Missing partitions field"))?;
+    let list = file.get("partitions").ok_or_else(|| operation_error("Missing partitions field"))?;
     let mut offsets = BTreeMap::new();
-    let mut twice = Vec::new();
+    let mut duplicates = Vec::new();
     for (at, entry) in partitions(list)? {
         if offsets.insert(at.clone(), number(entry, "offset")?).is_some() {
-            twice.push(at);
+            duplicates.push(at);
         }
     }
-    if twice.is_empty() {
+    if duplicates.is_empty() {
         return Ok(offsets);
     }
-    let twice = java::join(&java::partition_order(twice, |at| at), ",");
-    Err(failed(format!("Offset json file contains duplicate topic partitions: {twice}")))
+    let duplicates = java::join(&java::partition_order(duplicates, |at| at), ",");
+    Err(failed(format!("Offset json file contains duplicate topic partitions: {duplicates}")))
 }
 
 /// Reads the partitions of a file for leader elections.
@@ -76,18 +78,20 @@ pub(crate) fn elections(file: &str) -> Result<Vec<TopicPartition>> {
 }
 
 fn parse_elections(text: &str) -> Result<Vec<TopicPartition>> {
-    let file: Value = serde_json::from_str(text).map_err(|_| wrong("Replica election data is empty"))?;
+    let file: Value =
+        serde_json::from_str(text).map_err(|_| operation_error("Replica election data is empty"))?;
     let list = file
         .get("partitions")
-        .ok_or_else(|| wrong("Replica election data is missing \"partitions\" field"))?;
-    let mut found: Vec<_> = partitions(list)?.into_iter().map(|(at, _)| at).collect();
-    found.shared_sort_by(Ord::cmp);
-    let twice: Vec<_> = found.windows(2).filter(|two| two[0] == two[1]).map(|two| two[0].clone()).collect();
-    if twice.is_empty() {
-        return Ok(found);
+        .ok_or_else(|| operation_error("Replica election data is missing \"partitions\" field"))?;
+    let mut sorted: Vec<_> = partitions(list)?.into_iter().map(|(at, _)| at).collect();
+    sorted.shared_sort_by(Ord::cmp);
+    let duplicates: Vec<_> =
+        sorted.windows(2).filter(|two| two[0] == two[1]).map(|two| two[0].clone()).collect();
+    if duplicates.is_empty() {
+        return Ok(sorted);
     }
-    let twice = java::join(&java::partition_order(twice, |at| at), ", ");
-    Err(wrong(format!("Replica election data contains duplicate partitions: [{twice}]")))
+    let duplicates = java::join(&java::partition_order(duplicates, |at| at), ", ");
+    Err(operation_error(format!("Replica election data contains duplicate partitions: [{duplicates}]")))
 }
 
 /// The target replica assignment of a partition.
@@ -210,8 +214,9 @@ mod tests {
         ] {
             assert_eq!(parse_offsets(&text).map_err(|error| error.to_string()), Err(expected.to_owned()));
         }
-        let twice = r#"{"partitions": [{"topic": "a", "partition": 1}, {"topic": "a", "partition": 1}]}"#;
-        let error = parse_elections(twice).map_err(|error| error.to_string());
+        let duplicates =
+            r#"{"partitions": [{"topic": "a", "partition": 1}, {"topic": "a", "partition": 1}]}"#;
+        let error = parse_elections(duplicates).map_err(|error| error.to_string());
         assert_eq!(error, Err("Replica election data contains duplicate partitions: [a-1]".to_owned()));
     }
 }

@@ -42,7 +42,7 @@ pub(crate) struct Arg {
     short: Option<char>,
     /// Name of the value in the help. `None` for an option without a value.
     value: Option<&'static str>,
-    need: Requirement,
+    requirement: Requirement,
     help: &'static str,
 }
 
@@ -59,12 +59,12 @@ enum Requirement {
 
 /// Returns an option without a value.
 pub(crate) const fn switch(name: &'static str, help: &'static str) -> Arg {
-    Arg { name, short: None, value: None, need: Requirement::Optional, help }
+    Arg { name, short: None, value: None, requirement: Requirement::Optional, help }
 }
 
 /// Returns an option that requires a value. `value` is the placeholder shown in the help.
 pub(crate) const fn setting(name: &'static str, value: &'static str, help: &'static str) -> Arg {
-    Arg { name, short: None, value: Some(value), need: Requirement::Optional, help }
+    Arg { name, short: None, value: Some(value), requirement: Requirement::Optional, help }
 }
 
 impl Arg {
@@ -75,17 +75,17 @@ impl Arg {
 
     /// The option must be given.
     pub(crate) const fn required(self) -> Self {
-        Self { need: Requirement::Required, ..self }
+        Self { requirement: Requirement::Required, ..self }
     }
 
     /// Exactly one of the options with this rule must be given.
     pub(crate) const fn one_of(self) -> Self {
-        Self { need: Requirement::OneOf, ..self }
+        Self { requirement: Requirement::OneOf, ..self }
     }
 
     /// At most one of the options with this rule may be given.
     pub(crate) const fn exclusive(self) -> Self {
-        Self { need: Requirement::Exclusive, ..self }
+        Self { requirement: Requirement::Exclusive, ..self }
     }
 
     /// Returns the names for error texts: `--name/-n`.
@@ -100,24 +100,24 @@ const HELP: Arg = switch("help", "Prints this text.").short('h');
 #[derive(Debug)]
 pub(crate) struct ParsedCommand {
     /// Name of the subcommand.
-    pub command: &'static str,
-    found: Vec<(&'static str, Option<String>)>,
+    pub name: &'static str,
+    entries: Vec<(&'static str, Option<String>)>,
 }
 
 impl ParsedCommand {
     /// True if the option was given.
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.found.iter().any(|(found, _)| *found == name)
+        self.entries.iter().any(|(found, _)| *found == name)
     }
 
     /// Returns the value of an option. If the option is repeated, the last value wins.
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
-        self.found.iter().rev().find(|(found, _)| *found == name)?.1.as_deref()
+        self.entries.iter().rev().find(|(found, _)| *found == name)?.1.as_deref()
     }
 
     /// Returns all values of an option, in their order.
     pub(crate) fn values(&self, name: &str) -> Vec<&str> {
-        let found = self.found.iter().filter(|(found, _)| *found == name);
+        let found = self.entries.iter().filter(|(found, _)| *found == name);
         found.filter_map(|(_, value)| value.as_deref()).collect()
     }
 }
@@ -153,20 +153,20 @@ impl Program {
     /// # Errors
     /// The user asked for help, or an argument is invalid.
     pub(crate) fn parse(&'static self, args: &[String]) -> Result<ParsedCommand, ParseExit> {
-        let mut parser = Parser { program: self, command: None, args, found: Vec::new() };
-        let Some(name) = parser.options()? else { return Err(parser.wrong("too few arguments")) };
+        let mut parser = Parser { program: self, command: None, args, entries: Vec::new() };
+        let Some(name) = parser.options()? else { return Err(parser.usage_error("too few arguments")) };
         let Some(command) = self.commands.iter().find(|command| command.name == name) else {
-            hints::argument("", name, self.commands.iter().map(|command| command.name));
+            hints::suggest_argument("", name, self.commands.iter().map(|command| command.name));
             let names: Vec<_> = self.commands.iter().map(|command| format!("'{}'", command.name)).collect();
             let choices = names.join(", ");
-            return Err(parser.wrong(format_args!("invalid choice: '{name}' (choose from {choices})")));
+            return Err(parser.usage_error(format_args!("invalid choice: '{name}' (choose from {choices})")));
         };
         parser.command = Some(command);
         if let Some(extra) = parser.options()? {
             let rest: Vec<_> = std::iter::once(extra).chain(parser.args.iter().map(String::as_str)).collect();
-            return Err(parser.wrong(format_args!("unrecognized arguments: '{}'", rest.join(" "))));
+            return Err(parser.usage_error(format_args!("unrecognized arguments: '{}'", rest.join(" "))));
         }
-        Ok(ParsedCommand { command: command.name, found: parser.found })
+        Ok(ParsedCommand { name: command.name, entries: parser.entries })
     }
 
     fn usage(&self, command: Option<&Command>) -> String {
@@ -177,10 +177,10 @@ impl Program {
         });
         text += " [-h]";
         let (either, others): (Vec<_>, Vec<_>) =
-            options.iter().partition(|option| option.need == Requirement::OneOf);
+            options.iter().partition(|option| option.requirement == Requirement::OneOf);
         for option in others {
             let usage = usage_of(option);
-            let _ = if option.need == Requirement::Required {
+            let _ = if option.requirement == Requirement::Required {
                 write!(text, " {usage}")
             } else {
                 write!(text, " [{usage}]")
@@ -224,11 +224,11 @@ struct Parser<'a> {
     program: &'static Program,
     command: Option<&'static Command>,
     args: &'a [String],
-    found: Vec<(&'static str, Option<String>)>,
+    entries: Vec<(&'static str, Option<String>)>,
 }
 
 impl<'a> Parser<'a> {
-    fn wrong(&self, message: impl std::fmt::Display) -> ParseExit {
+    fn usage_error(&self, message: impl std::fmt::Display) -> ParseExit {
         let text = format!("{}{}: error: {message}\n", self.program.usage(self.command), self.program.name);
         ParseExit::InvalidArguments { message: message.to_string(), text }
     }
@@ -257,17 +257,20 @@ impl<'a> Parser<'a> {
             if option.name == HELP.name {
                 return Err(ParseExit::Help(self.program.help(self.command)));
             }
-            let exclusive = |other: &&&Arg| other.name != option.name && other.need == option.need;
-            if matches!(option.need, Requirement::OneOf | Requirement::Exclusive)
+            let exclusive =
+                |other: &&&Arg| other.name != option.name && other.requirement == option.requirement;
+            if matches!(option.requirement, Requirement::OneOf | Requirement::Exclusive)
                 && let Some(other) = given.iter().find(exclusive)
             {
                 let option = option.names();
                 let other = other.names();
-                return Err(self.wrong(format_args!("argument {option}: not allowed with argument {other}")));
+                return Err(
+                    self.usage_error(format_args!("argument {option}: not allowed with argument {other}"))
+                );
             }
             let value = self.value(option, attached)?;
             given.push(option);
-            self.found.push((option.name, value));
+            self.entries.push((option.name, value));
         }
         // If the subcommand is missing, that is reported instead of any missing options.
         if next.is_some() || self.command.is_some() {
@@ -284,7 +287,7 @@ impl<'a> Parser<'a> {
         let Some(long) = name.strip_prefix("--") else {
             let short =
                 all().find(|option| option.short.is_some_and(|short| name[1..] == *short.to_string()));
-            return short.ok_or_else(|| self.wrong(format_args!("unrecognized arguments: '{arg}'")));
+            return short.ok_or_else(|| self.usage_error(format_args!("unrecognized arguments: '{arg}'")));
         };
         if let Some(option) = all().find(|option| option.name == long) {
             return Ok(option);
@@ -292,8 +295,8 @@ impl<'a> Parser<'a> {
         let candidates: Vec<&Arg> = all().filter(|option| option.name.starts_with(long)).collect();
         match candidates[..] {
             [] => {
-                hints::argument("--", long, all().map(|option| option.name));
-                Err(self.wrong(format_args!("unrecognized arguments: '{arg}'")))
+                hints::suggest_argument("--", long, all().map(|option| option.name));
+                Err(self.usage_error(format_args!("unrecognized arguments: '{arg}'")))
             }
             [option] => Ok(option),
             _ => {
@@ -301,7 +304,7 @@ impl<'a> Parser<'a> {
                     candidates.iter().map(|option| format!("--{}", option.name)).collect();
                 names.shared_sort_by(Ord::cmp);
                 let names = names.join(", ");
-                Err(self.wrong(format_args!("ambiguous option: {name} could match {names}")))
+                Err(self.usage_error(format_args!("ambiguous option: {name} could match {names}")))
             }
         }
     }
@@ -312,12 +315,12 @@ impl<'a> Parser<'a> {
         match (option.value, attached) {
             (None, None) => Ok(None),
             (None, Some(value)) => {
-                Err(self.wrong(format_args!("argument {names}: ignore implicit argument '{value}'")))
+                Err(self.usage_error(format_args!("argument {names}: ignore implicit argument '{value}'")))
             }
             (Some(_), Some(value)) => Ok(Some(value)),
             (Some(_), None) => match self.args.first() {
                 Some(value) if !is_option(value) => Ok(self.next().map(str::to_owned)),
-                _ => Err(self.wrong(format_args!("argument {names}: expected one argument"))),
+                _ => Err(self.usage_error(format_args!("argument {names}: expected one argument"))),
             },
         }
     }
@@ -326,14 +329,17 @@ impl<'a> Parser<'a> {
     fn check_required(&self, options: &[Arg], given: &[&Arg]) -> Result<(), ParseExit> {
         let has = |option: &&Arg| given.iter().any(|one| one.name == option.name);
         if let Some(missing) =
-            options.iter().find(|option| option.need == Requirement::Required && !has(option))
+            options.iter().find(|option| option.requirement == Requirement::Required && !has(option))
         {
-            return Err(self.wrong(format_args!("argument {} is required", missing.names())));
+            return Err(self.usage_error(format_args!("argument {} is required", missing.names())));
         }
-        let either: Vec<_> = options.iter().filter(|option| option.need == Requirement::OneOf).collect();
+        let either: Vec<_> =
+            options.iter().filter(|option| option.requirement == Requirement::OneOf).collect();
         if !either.is_empty() && !either.iter().any(has) {
             let names: Vec<_> = either.iter().map(|option| option.names()).collect();
-            return Err(self.wrong(format_args!("one of the arguments {} is required", names.join(" "))));
+            return Err(
+                self.usage_error(format_args!("one of the arguments {} is required", names.join(" ")))
+            );
         }
         Ok(())
     }
@@ -373,7 +379,7 @@ mod tests {
         for line in ["show --id 1 -b x", "show --i=1 --bootstrap-s x", "--command-config f show -i=1 -b=x"] {
             let call = parse(line).expect("valid options");
             assert_eq!(
-                (call.command, call.value("id"), call.has("dry-run")),
+                (call.name, call.value("id"), call.has("dry-run")),
                 ("show", Some("1"), false),
                 "{line}"
             );

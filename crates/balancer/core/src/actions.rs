@@ -8,7 +8,7 @@ use ottla_types::{NodeId, TopicPartition};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Actions {
     /// IncrementalAlterConfigs: throttles.
-    pub settings: Vec<ConfigChange>,
+    pub config_changes: Vec<ConfigChange>,
     /// AlterReplicaLogDirs: a broker, its replica, and the path of a log dir. The replica may not exist yet.
     pub dirs: Vec<(NodeId, TopicPartition, String)>,
     /// AlterPartitionReassignments: the new replicas. `None` cancels a reassignment.

@@ -87,10 +87,10 @@ pub struct ContinuousBalancer {
     next_urgent_plan: Option<Millis>,
     /// For each broker: its id, whether it or one of its log directories counts as lost, and which of its log
     /// directories accept replicas.
-    members: Vec<(NodeId, bool, Vec<bool>)>,
-    seen: outages::ObservedOutages,
+    broker_states: Vec<(NodeId, bool, Vec<bool>)>,
+    observed_outages: outages::ObservedOutages,
     /// The time of the last plan that copied each partition, by topic id and index. See [`PINNED_MS`].
-    moved: BTreeMap<(TopicId, i32), Millis>,
+    last_moved: BTreeMap<(TopicId, i32), Millis>,
     problems: Vec<Problem>,
     nearly_full: Vec<NodeId>,
     /// Moves and bytes of a plan that could not begin.
@@ -98,17 +98,17 @@ pub struct ContinuousBalancer {
 }
 
 impl ContinuousBalancer {
-    /// Records that a request of the last step has failed. See [`Mover::failed`].
-    pub fn failed(&mut self) {
-        self.mover.failed();
+    /// Records that a request of the last step has failed. See [`Mover::on_request_failed`].
+    pub fn on_request_failed(&mut self) {
+        self.mover.on_request_failed();
     }
 
     /// Processes a new cluster snapshot, and returns the requests to send.
     pub fn step(&mut self, cluster: &Cluster, policy: &Policy, outages: &Outages, now: Millis) -> StepReport {
         let Policy { disk_limit_percent, keeps_racks, .. } = *policy;
         let mut goals = Goals { disk_limit_percent, keeps_racks, ..Goals::default() };
-        let outages = self.seen.mark_timed_out(cluster, policy, outages, now, &mut goals);
-        self.notice_members(cluster, &goals, now.plus(policy.interval_ms));
+        let outages = self.observed_outages.mark_timed_out(cluster, policy, outages, now, &mut goals);
+        self.check_broker_changes(cluster, &goals, now.plus(policy.interval_ms));
         if !policy.enabled {
             self.mover.stop();
             (self.postponed, self.problems) = Default::default();
@@ -128,8 +128,8 @@ impl ContinuousBalancer {
             let intervals = if ended == Some(PlanEnd::Cancelled) { INTERVALS_AFTER_CANCEL } else { 1 };
             self.pause_until(now.plus(pause_ms.max(policy.interval_ms.saturating_mul(intervals))));
         } else if policy.enabled && begun.is_none() && self.next_plan.is_none_or(|at| at <= now) {
-            self.moved.retain(|_, at| now < at.plus(PINNED_MS));
-            goals.pinned = self.moved.keys().copied().collect();
+            self.last_moved.retain(|_, at| now < at.plus(PINNED_MS));
+            goals.pinned = self.last_moved.keys().copied().collect();
             begun = self.plan(cluster, &goals, progress.pause.is_some(), now);
             self.pause_until(now.plus(policy.interval_ms));
         }
@@ -138,8 +138,8 @@ impl ContinuousBalancer {
         }
         progress.moves_left += self.postponed.0;
         progress.bytes_left = progress.bytes_left.saturating_add(self.postponed.1);
-        let goes_on = progress.pause.is_none() || self.mover.has_urgent_waiting(cluster, &goals);
-        let is_busy = begun.is_some() || (progress.end.is_none() && goes_on);
+        let can_progress = progress.pause.is_none() || self.mover.has_urgent_waiting(cluster, &goals);
+        let is_busy = begun.is_some() || (progress.end.is_none() && can_progress);
         let problems = self.problems.clone();
         let nearly_full = self.nearly_full.clone();
         let Goals { leaving: lost_brokers, failed_dirs, .. } = goals;
@@ -183,16 +183,16 @@ impl ContinuousBalancer {
     }
 
     /// Makes a plan, and begins it unless moves are paused.
-    fn plan(&mut self, cluster: &Cluster, goals: &Goals, pauses: bool, now: Millis) -> Option<Plan> {
+    fn plan(&mut self, cluster: &Cluster, goals: &Goals, is_paused: bool, now: Millis) -> Option<Plan> {
         let plan = plan(cluster, goals);
         self.problems.clone_from(&plan.problems);
         self.nearly_full.clone_from(&plan.nearly_full);
-        self.postponed = if pauses { (plan.moves.len(), plan.bytes()) } else { (0, 0) };
-        if pauses || plan.moves.is_empty() {
+        self.postponed = if is_paused { (plan.moves.len(), plan.bytes()) } else { (0, 0) };
+        if is_paused || plan.moves.is_empty() {
             return None;
         }
         let copies = plan.moves.iter().filter(|one| one.copies_data());
-        self.moved.extend(copies.map(|one| ((one.topic_id, one.index), now)));
+        self.last_moved.extend(copies.map(|one| ((one.topic_id, one.index), now)));
         let relieves = plan.moves.iter().any(|one| one.reason == Reason::Disk);
         self.pause_ms = Some(if relieves { AFTER_RELIEF_MS } else { 0 });
         self.mover.begin(plan.moves.clone());
@@ -206,15 +206,15 @@ impl ContinuousBalancer {
 
     /// If brokers or their log directories have changed, drops the plan and delays the next one until
     /// `settled`, so that brokers that join at about the same time are covered by one plan.
-    fn notice_members(&mut self, cluster: &Cluster, goals: &Goals, settled: Millis) {
-        let members = cluster.brokers.iter().map(|broker| {
+    fn check_broker_changes(&mut self, cluster: &Cluster, goals: &Goals, settled: Millis) {
+        let broker_states = cluster.brokers.iter().map(|broker| {
             let accepts = broker.dirs.iter().map(|dir| !dir.cordoned && !dir.offline);
-            let given_up = if broker.running { &goals.failed_dirs } else { &goals.leaving };
-            (broker.id, given_up.contains(&broker.id), accepts.collect())
+            let lost = if broker.running { &goals.failed_dirs } else { &goals.leaving };
+            (broker.id, lost.contains(&broker.id), accepts.collect())
         });
-        let members: Vec<_> = members.collect();
-        if members != self.members {
-            self.members = members;
+        let broker_states: Vec<_> = broker_states.collect();
+        if broker_states != self.broker_states {
+            self.broker_states = broker_states;
             self.mover.outdate();
             self.pause_until(settled);
         }

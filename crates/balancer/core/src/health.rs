@@ -68,16 +68,16 @@ impl Cluster {
     #[must_use]
     pub fn depending_on(&self, id: NodeId) -> Dependents {
         let serves = |one: &Replica| one.in_sync && self.is_running(one.broker);
-        let mut found = Dependents::default();
+        let mut dependents = Dependents::default();
         for (topic, partition) in self.partitions().filter(|(_, one)| one.replica(id).is_some_and(serves)) {
             let others = partition.replicas.iter().filter(|one| serves(one) && one.broker != id).count();
             if others == 0 || !self.is_running(partition.leader) {
-                found.offline.push(topic.name_of(partition));
+                dependents.offline.push(topic.name_of(partition));
             } else if others < topic.minimum(partition) {
-                found.below_minimum.push(topic.name_of(partition));
+                dependents.below_minimum.push(topic.name_of(partition));
             }
         }
-        found
+        dependents
     }
 
     /// True if a topic or broker has a throttle of the balancer.

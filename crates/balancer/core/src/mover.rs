@@ -173,7 +173,7 @@ impl Mover {
     }
 
     /// Reports that a request of the last step has failed. The request may have taken effect nevertheless.
-    pub fn failed(&mut self) {
+    pub fn on_request_failed(&mut self) {
         self.rates.clear();
         let new: Vec<_> = self.running.extract_if(.., |_, run| run.is_new).collect();
         for (name, run) in new.into_iter().rev() {
@@ -194,15 +194,15 @@ impl Mover {
     ) -> (Actions, Progress) {
         let mut actions = Actions::default();
         let other = self.adopt(cluster, goals, now);
-        let (doubts, stuck) = self.follow(cluster, goals, now, &mut actions);
+        let (has_invisible_move, stuck) = self.check_running(cluster, goals, now, &mut actions);
         let pause = cluster.pause(goals).or(other.map(Pause::OtherMove)).or(stuck.map(Pause::NoReplacement));
         // No further move starts while the snapshot lacks a running move, which another tool may have
         // cancelled.
-        if !doubts {
+        if !has_invisible_move {
             self.put_urgent_first(cluster, goals);
             self.start(cluster, goals, limits, pause.is_some(), now, &mut actions);
         }
-        actions.settings = self.throttles(cluster, limits.throttle);
+        actions.config_changes = self.throttles(cluster, limits.throttle);
         let moves_left = self.waiting.len() + self.running.len();
         let left = self.running.values().map(|run| run.bytes_left(cluster));
         let progress = Progress {
@@ -211,7 +211,7 @@ impl Mover {
             moves_left,
             bytes_left: left.chain(self.waiting.iter().map(|one| one.bytes)).fold(0, u64::saturating_add),
             pause,
-            end: (moves_left == 0 && actions.settings.is_empty()).then_some(self.end),
+            end: (moves_left == 0 && actions.config_changes.is_empty()).then_some(self.end),
         };
         (actions, progress)
     }
@@ -219,7 +219,7 @@ impl Mover {
     /// Adopts the balancer's running moves that this mover does not know yet. Returns a partition that
     /// another tool is moving, if any.
     fn adopt(&mut self, cluster: &Cluster, goals: &Goals, now: Millis) -> Option<TopicPartition> {
-        // A move that `failed` put back into the queue may have started nevertheless.
+        // A move that `on_request_failed` put back into the queue may have started nevertheless.
         for planned in std::mem::take(&mut self.waiting) {
             let is_same = |now: &Partition| now.is_moving() && now.target().eq(planned.to.iter().copied());
             if planned.find(cluster).is_some_and(is_same) && !self.running.contains_key(&planned.name()) {
@@ -245,32 +245,32 @@ impl Mover {
     /// Checks the running moves, and removes those that have ended. Returns whether the snapshot lacks one of
     /// the moves, either because it is stale or because another tool has changed the move, and a partition
     /// whose move is stuck.
-    fn follow(
+    fn check_running(
         &mut self,
         cluster: &Cluster,
         goals: &Goals,
         now: Millis,
         actions: &mut Actions,
     ) -> (bool, Option<TopicPartition>) {
-        let stops = self.end == PlanEnd::Stopped;
+        let is_stopping = self.end == PlanEnd::Stopped;
         let mut end = PlanEnd::Done;
-        let mut doubts = false;
+        let mut has_invisible_move = false;
         let mut stuck = None;
         self.running.retain(|name, run| {
-            let verdict = run.follow(cluster, goals, stops, now, actions);
-            match verdict {
+            let status = run.check(cluster, goals, is_stopping, now, actions);
+            match status {
                 MoveStatus::Runs | MoveStatus::Ended(PlanEnd::Done) => {}
                 MoveStatus::Stuck => stuck = Some(name.clone()),
-                MoveStatus::NotVisible => doubts = true,
+                MoveStatus::NotVisible => has_invisible_move = true,
                 MoveStatus::Ended(other) => end = end.max(other),
             }
-            self.finished += usize::from(verdict == MoveStatus::Ended(PlanEnd::Done));
-            !matches!(verdict, MoveStatus::Ended(_))
+            self.finished += usize::from(status == MoveStatus::Ended(PlanEnd::Done));
+            !matches!(status, MoveStatus::Ended(_))
         });
         if end != PlanEnd::Done {
             self.drop_waiting(end);
         }
-        (doubts, stuck)
+        (has_invisible_move, stuck)
     }
 
     /// Sorts the urgent moves to the front, beginning with the partitions that have the fewest healthy
@@ -295,14 +295,14 @@ impl Mover {
         cluster: &Cluster,
         goals: &Goals,
         limits: MoveLimits,
-        pauses: bool,
+        is_paused: bool,
         now: Millis,
         actions: &mut Actions,
     ) {
         let mut slots = Slots::new(cluster, goals, limits.moves_per_broker);
         self.running.values().for_each(|run| slots.occupy(&run.planned));
         for planned in std::mem::take(&mut self.waiting) {
-            if pauses && !planned.is_urgent(cluster, goals) {
+            if is_paused && !planned.is_urgent(cluster, goals) {
                 self.waiting.push_back(planned);
                 continue;
             }
@@ -315,7 +315,7 @@ impl Mover {
             // A change of the replication factor may replace a reassignment that cannot complete.
             let supersedes = planned.reason == Reason::Factor && cluster.is_blocked(partition);
             let is_taken = self.running.contains_key(&planned.name()) && !supersedes;
-            if is_taken || (is_unchanged && !slots.fit(&planned)) {
+            if is_taken || (is_unchanged && !slots.try_admit(&planned)) {
                 self.waiting.push_back(planned);
                 continue;
             }
@@ -323,7 +323,7 @@ impl Mover {
             self.running.insert(planned.name(), RunningMove::start(planned, partition, now, actions));
         }
         let urgent_starves = !slots.will_free_urgent() && self.has_urgent_waiting(cluster, goals);
-        if (self.running.is_empty() && !pauses) || urgent_starves {
+        if (self.running.is_empty() && !is_paused) || urgent_starves {
             // No slot will become free, which means that the waiting moves no longer fit the cluster.
             self.outdate();
         }

@@ -90,16 +90,16 @@ impl Move {
 impl FewerRacks {
     /// Counts the moves that reduce rack diversity. Returns `None` if there are none.
     pub(crate) fn of(cluster: &Cluster, moves: &[Move]) -> Option<Self> {
-        let mut found = None;
+        let mut total = None;
         for one in moves {
             let Some(loss) = one.worsened_rack_loss(cluster) else { continue };
             let empty = || Self { partitions: 0, offline: 0, below_minimum: 0, topic: one.topic.clone() };
-            let sum = found.get_or_insert_with(empty);
+            let sum = total.get_or_insert_with(empty);
             sum.partitions += 1;
             sum.offline += usize::from(loss == RackLoss::Offline);
             sum.below_minimum += usize::from(loss == RackLoss::BelowMinimum);
         }
-        found
+        total
     }
 }
 

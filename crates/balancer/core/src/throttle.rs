@@ -17,7 +17,7 @@ const RATE_MARK: u64 = 357;
 pub(crate) type ThrottleEntries = BTreeSet<(i32, NodeId)>;
 
 /// Returns the nearest rate that has the mark.
-pub(crate) fn marked(rate: u64) -> u64 {
+pub(crate) fn with_mark(rate: u64) -> u64 {
     rate.min(i64::MAX.unsigned_abs() / 2) / 1000 * 1000 + RATE_MARK
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn has_own(list: &str, index: i32, broker: NodeId) -> bool {
 }
 
 /// Returns the list with `own` in place of the balancer's entries. `None` if nothing must change.
-pub(crate) fn replaced(list: &str, own: &ThrottleEntries) -> Option<String> {
+pub(crate) fn replace_own_entries(list: &str, own: &ThrottleEntries) -> Option<String> {
     // A star throttles all replicas, and allows no other entry.
     if list.trim() == "*" || (own.is_empty() && !is_own_list(list)) {
         return None;
@@ -61,18 +61,18 @@ mod tests {
 
     #[test]
     fn keeps_entries_of_an_operator() {
-        let with = replaced("0:1, 0:2", &[(0, 1), (5, 4)].into()).expect("changed");
+        let with = replace_own_entries("0:1, 0:2", &[(0, 1), (5, 4)].into()).expect("changed");
         assert_eq!(with, "0:1,0:2,2147483647:0,0:1,5:4");
         assert!(has_own(&with, 5, 4) && has_own(&with, 0, 1) && !has_own(&with, 0, 2));
-        assert_eq!(replaced(&with, &[(0, 1), (5, 4)].into()), None);
-        assert_eq!(replaced(&with, &ThrottleEntries::new()).as_deref(), Some("0:1,0:2"));
-        assert_eq!(replaced("0:1, 0:2", &ThrottleEntries::new()), None);
-        assert_eq!(replaced("*", &[(0, 1)].into()), None);
+        assert_eq!(replace_own_entries(&with, &[(0, 1), (5, 4)].into()), None);
+        assert_eq!(replace_own_entries(&with, &ThrottleEntries::new()).as_deref(), Some("0:1,0:2"));
+        assert_eq!(replace_own_entries("0:1, 0:2", &ThrottleEntries::new()), None);
+        assert_eq!(replace_own_entries("*", &[(0, 1)].into()), None);
     }
 
     #[test]
     fn knows_its_rates() {
-        assert!([0, 1, 50 << 20, u64::MAX].into_iter().all(|rate| is_own_rate(marked(rate))));
+        assert!([0, 1, 50 << 20, u64::MAX].into_iter().all(|rate| is_own_rate(with_mark(rate))));
         assert!(!is_own_rate(50 << 20) && !is_own_rate(1_000_000));
     }
 }

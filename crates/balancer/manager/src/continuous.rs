@@ -53,16 +53,16 @@ pub struct BalancerContext {
 
 /// Starts the task that balances the cluster while `ottla.balance.enable` is on and this broker has the
 /// lowest id of all running brokers. When the task stops, the next broker adopts the running moves.
-pub fn start(parts: BalancerContext) -> Task {
-    Task::start("balancer-setting", wait_for_setting(parts))
+pub fn start(context: BalancerContext) -> Task {
+    Task::start("balancer-setting", wait_for_setting(context))
 }
 
 /// Runs the balancer on its own thread while it is enabled, because planning or decoding a large response
 /// would block an async worker for too long.
-async fn wait_for_setting(mut parts: BalancerContext) {
-    while parts.configs.wait_for(|config| config.balance.enable).await.is_ok() {
+async fn wait_for_setting(mut context: BalancerContext) {
+    while context.configs.wait_for(|config| config.balance.enable).await.is_ok() {
         let runtime = Handle::current();
-        let own = parts.clone();
+        let own = context.clone();
         // The channel carries no message. If this task is dropped, `runs` is closed, which ends the thread.
         // If the thread ends, `ended` resolves.
         let (mut runs, ended) = oneshot::channel::<()>();
@@ -80,17 +80,17 @@ async fn wait_for_setting(mut parts: BalancerContext) {
 }
 
 /// Runs until the balancer is disabled and its moves and throttles are gone.
-async fn run(parts: BalancerContext) {
-    let mut configs = parts.configs.clone();
+async fn run(context: BalancerContext) {
+    let mut configs = context.configs.clone();
     let mut active: Option<ActiveBalancer> = None;
     loop {
-        let config = parts.configs.borrow().balance.clone();
-        let counts = &parts.counts;
+        let config = context.configs.borrow().balance.clone();
+        let counts = &context.counts;
         counts.enabled.set(config.enable.into());
         // Leftover throttles count as work even if the balancer is disabled, because the broker that had to
         // remove them may have failed first.
-        let has_work = config.enable || (active.is_none() && parts.sees_throttle());
-        match (parts.client_options_if_active(), &active) {
+        let has_work = config.enable || (active.is_none() && context.sees_throttle());
+        match (context.client_options_if_active(), &active) {
             (Some(client), None) if has_work => {
                 info!("This broker runs the balancer, because it has the lowest id of all running brokers");
                 active = Some(ActiveBalancer::new(Client::new(client)));
@@ -105,10 +105,11 @@ async fn run(parts: BalancerContext) {
         let pause = match &mut active {
             Some(running) => {
                 let policy = policy(&config);
-                let pause = run_while(&*parts.has_session, Box::pin(running.turn(&parts, &policy))).await;
+                let pause =
+                    run_while(&*context.has_session, Box::pin(running.run_once(&context, &policy))).await;
                 // If the session ended in the middle of the step, its requests may or may not have been sent.
                 pause.unwrap_or_else(|| {
-                    running.rules.failed();
+                    running.balancer.on_request_failed();
                     Some(Duration::ZERO)
                 })
             }
@@ -120,14 +121,14 @@ async fn run(parts: BalancerContext) {
         let Some(pause) = pause else { return };
         tokio::select! {
             _ = timeout(pause, configs.wait_for(|new| new.balance != config)) => {}
-            () = turn_ends(&parts), if active.is_some() => {}
+            () = wait_until_inactive(&context), if active.is_some() => {}
         }
     }
 }
 
 /// Waits until the session has ended, or a broker with a lower id is running.
-async fn turn_ends(parts: &BalancerContext) {
-    while parts.client_options_if_active().is_some() {
+async fn wait_until_inactive(context: &BalancerContext) {
+    while context.client_options_if_active().is_some() {
         sleep(RETRY).await;
     }
 }
@@ -181,55 +182,58 @@ fn policy(config: &BalanceConfig) -> Policy {
 /// The balancer on the broker that runs it.
 struct ActiveBalancer {
     client: Client,
-    rules: ContinuousBalancer,
+    balancer: ContinuousBalancer,
     traffic: Traffic,
-    lines: StateLogger,
+    logger: StateLogger,
     /// Number of finished moves that have already been added to the metric.
     counted: usize,
 }
 
 impl ActiveBalancer {
     fn new(client: Client) -> Self {
-        let (rules, traffic, lines) = Default::default();
-        Self { client, rules, traffic, lines, counted: 0 }
+        let (balancer, traffic, logger) = Default::default();
+        Self { client, balancer, traffic, logger, counted: 0 }
     }
 
     /// Runs one step, and updates the metrics and the log. Returns the time until the next step, or `None` if
     /// none is needed.
-    async fn turn(&mut self, parts: &BalancerContext, policy: &Policy) -> Option<Duration> {
+    async fn run_once(&mut self, context: &BalancerContext, policy: &Policy) -> Option<Duration> {
         let interval = Duration::from_millis(policy.interval_ms.unsigned_abs());
-        let begin = parts.clock.ticks();
-        let outcome = self.step(parts, policy).await;
-        let soon = pause_after(Duration::from_millis((parts.clock.ticks().0 - begin.0).unsigned_abs()));
+        let begin = context.clock.ticks();
+        let outcome = self.step(context, policy).await;
+        let soon = pause_after(Duration::from_millis((context.clock.ticks().0 - begin.0).unsigned_abs()));
         match outcome {
             Ok(report) => {
-                update_metrics(&parts.counts, &report);
-                self.lines.succeeded();
+                update_metrics(&context.counts, &report);
+                self.logger.on_step_succeeded();
                 let pause = if report.is_busy { soon } else { interval.max(soon) };
                 (policy.enabled || report.progress.end.is_none()).then_some(pause)
             }
             Err(error) => {
-                parts.counts.stuck.set(1);
-                self.lines.failed(&error);
+                context.counts.stuck.set(1);
+                self.logger.on_step_failed(&error);
                 Some(soon.max(RETRY))
             }
         }
     }
 
     /// Takes a cluster snapshot, passes it to the core, and sends the requests that the core returns.
-    async fn step(&mut self, parts: &BalancerContext, policy: &Policy) -> Result<StepReport, Error> {
+    async fn step(&mut self, context: &BalancerContext, policy: &Policy) -> Result<StepReport, Error> {
         let mut cluster = BalancerSnapshot::take(&self.client).await?.cluster;
-        let now = parts.clock.ticks();
+        let now = context.clock.ticks();
         self.traffic.estimate(&mut cluster, now);
-        let defaults = parts.image.get().configs.broker_default().clone();
-        let report = self.rules.step(&cluster, policy, &Outages::read(&defaults, parts.clock.wall()), now);
+        let defaults = context.image.get().configs.broker_default().clone();
+        let report =
+            self.balancer.step(&cluster, policy, &Outages::read(&defaults, context.clock.wall()), now);
         drop(cluster);
-        self.lines.report(&report);
+        self.logger.report(&report);
         let counted = std::mem::replace(&mut self.counted, report.progress.finished);
-        parts.counts.moves.add(self.counted.saturating_sub(counted) as u64);
-        let sent = send_actions(&self.client, &report.actions).await.inspect_err(|_| self.rules.failed());
+        context.counts.moves.add(self.counted.saturating_sub(counted) as u64);
+        let sent = send_actions(&self.client, &report.actions)
+            .await
+            .inspect_err(|_| self.balancer.on_request_failed());
         if let Some(starts) = &report.outages {
-            self.lines.stored(parts.store_outages(&defaults, starts).await);
+            self.logger.on_outage_write(context.store_outages(&defaults, starts).await);
         }
         sent.map(|()| report)
     }

@@ -20,20 +20,23 @@ pub struct BalancerCounts {
 }
 
 impl MetricsSource for BalancerCounts {
-    fn write(&self, text: &mut MetricsWriter) {
+    fn write(&self, writer: &mut MetricsWriter) {
         if self.enabled.get() == 0 {
             return;
         }
-        text.gauge("ottla_balancer_active", "1 on the broker that runs the balancer")
+        writer
+            .gauge("ottla_balancer_active", "1 on the broker that runs the balancer")
             .value(self.active.get());
-        text.gauge("ottla_balancer_moves_left", "Running and waiting moves").value(self.moves_left.get());
-        text.gauge("ottla_balancer_bytes_left", "Bytes that these moves must still copy")
+        writer.gauge("ottla_balancer_moves_left", "Running and waiting moves").value(self.moves_left.get());
+        writer
+            .gauge("ottla_balancer_bytes_left", "Bytes that these moves must still copy")
             .value(self.bytes_left.get());
-        text.counter("ottla_balancer_moves_total", "Moves that have finished").value(self.moves.get());
-        text.gauge(
-            "ottla_balancer_stuck",
-            "1 while moves are paused, requests fail, or a goal cannot be reached",
-        )
-        .value(self.stuck.get());
+        writer.counter("ottla_balancer_moves_total", "Moves that have finished").value(self.moves.get());
+        writer
+            .gauge(
+                "ottla_balancer_stuck",
+                "1 while moves are paused, requests fail, or a goal cannot be reached",
+            )
+            .value(self.stuck.get());
     }
 }

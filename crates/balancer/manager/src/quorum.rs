@@ -25,7 +25,7 @@ pub async fn quorum(client: &Client) -> Result<Option<Quorum>, Error> {
     let watched = async { watch_voters(client, client.quorum().await?).await };
     match watched.await.map_err(Error::retriable_if_temporary) {
         Err(error) if error.is_retriable() => Ok(None),
-        found => found.map(Some),
+        result => result.map(Some),
     }
 }
 
@@ -55,11 +55,11 @@ fn compare(first: &ottla_client::Quorum, now: &ottla_client::Quorum) -> Quorum {
     let leader = now.leader.replica_id;
     // The baseline is the leader's time in `first`. A voter's own time would prove nothing, because the last
     // message of a dead voter may first show up in a later response.
-    let asked = first.leader.last_caught_up_timestamp;
+    let baseline = first.leader.last_caught_up_timestamp;
     let voters = now.state.current_voters.iter().map(|voter| Voter {
         id: voter.replica_id.0,
         lag: now.leader.log_end_offset.saturating_sub(voter.log_end_offset.max(0)),
-        current: voter.replica_id == leader || voter.last_caught_up_timestamp > asked,
+        current: voter.replica_id == leader || voter.last_caught_up_timestamp > baseline,
     });
     let mut voters: Vec<_> = voters.collect();
     voters.shared_sort_by_key(|voter| voter.id);

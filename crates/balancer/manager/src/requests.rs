@@ -23,13 +23,13 @@ const HARMLESS: &[ErrorCode] = &[
 /// # Errors
 /// The first request that has failed. Earlier requests have taken effect, and this one may have.
 pub async fn send_actions(client: &Client, actions: &Actions) -> Result<(), Error> {
-    configure(client, &actions.settings).await?;
+    configure(client, &actions.config_changes).await?;
     let mut dirs: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (broker, partition, path) in &actions.dirs {
         dirs.entry(*broker).or_default().push((partition, path.as_str()));
     }
-    for (broker, wanted) in dirs {
-        check_all(client.move_to_dirs(broker, &wanted).await?)?;
+    for (broker, destinations) in dirs {
+        check_all(client.move_to_dirs(broker, &destinations).await?)?;
     }
     // The controller is told to reject unsafe changes, so that a stale snapshot can neither change the
     // replication factor nor remove needed in-sync replicas.
@@ -45,18 +45,19 @@ pub async fn send_actions(client: &Client, actions: &Actions) -> Result<(), Erro
 async fn reassign(
     client: &Client,
     targets: &[(TopicPartition, Option<Vec<NodeId>>)],
-    refuse: ReassignmentCheck,
+    safety_check: ReassignmentCheck,
 ) -> Result<(), Error> {
     if targets.is_empty() {
         return Ok(());
     }
-    let wanted = targets.iter().map(|(at, to)| (at.clone(), to.clone().unwrap_or_default()));
-    let wanted: BTreeMap<_, _> = wanted.collect_tree();
-    let mut outcomes = client.reassign(&wanted, refuse).await?;
+    let assignments =
+        targets.iter().map(|(partition, to)| (partition.clone(), to.clone().unwrap_or_default()));
+    let assignments: BTreeMap<_, _> = assignments.collect_tree();
+    let mut outcomes = client.reassign(&assignments, safety_check).await?;
     // A rejected cancellation is not an error, because the next snapshot shows the reason.
-    outcomes.retain(|(at, outcome)| {
+    outcomes.retain(|(partition, outcome)| {
         let is_refused = outcome.as_ref().is_err_and(|it| it.code() == ErrorCode::INVALID_REPLICA_ASSIGNMENT);
-        !(is_refused && wanted.get(at).is_some_and(Vec::is_empty))
+        !(is_refused && assignments.get(partition).is_some_and(Vec::is_empty))
     });
     check_all(outcomes)
 }
@@ -82,11 +83,11 @@ fn check(outcome: Result<(), Error>) -> Result<(), Error> {
 
 /// Returns the first error that is not harmless, with the name of its partition in the message.
 fn check_all(outcomes: PartitionResults) -> Result<(), Error> {
-    outcomes.into_iter().try_for_each(|(at, outcome)| {
+    outcomes.into_iter().try_for_each(|(partition, outcome)| {
         check(outcome).map_err(|error| match error {
             Error::Code { code, message, retriable } => {
                 let message =
-                    Some(format!("{at}: {}", message.as_deref().unwrap_or("the request has failed")));
+                    Some(format!("{partition}: {}", message.as_deref().unwrap_or("the request has failed")));
                 Error::Code { code, message, retriable }
             }
             other => other,

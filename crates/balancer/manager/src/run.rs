@@ -32,7 +32,7 @@ pub trait Operator {
     /// Shows the progress.
     fn show(&mut self, progress: &Progress, now: Millis);
     /// True if the run must cancel its moves, and end.
-    fn stops(&mut self) -> bool;
+    fn should_stop(&mut self) -> bool;
     /// Waits for this time. A request to stop may end the wait early.
     fn wait(&mut self, time: Duration) -> impl Future<Output = ()>;
 }
@@ -88,7 +88,7 @@ pub enum RunOutcome {
 
 /// The moves of one command.
 pub struct PlanRun<'a, O> {
-    watch: ClusterWatcher<'a>,
+    watcher: ClusterWatcher<'a>,
     goals: Goals,
     limits: MoveLimits,
     mover: Mover,
@@ -101,16 +101,16 @@ pub struct PlanRun<'a, O> {
     /// changed.
     idle: (usize, usize),
     /// Number of steps that only waited for a cordon to take effect.
-    unconfirmed: usize,
+    cordon_wait_steps: usize,
     /// False if the cluster has refused a cordon, as it does before `metadata.version` 4.3.
     has_cordons: bool,
 }
 
 impl<'a, O: Operator> PlanRun<'a, O> {
     /// Prepares a run without sending a request.
-    pub fn new(watch: ClusterWatcher<'a>, goals: Goals, limits: MoveLimits, operator: &'a mut O) -> Self {
+    pub fn new(watcher: ClusterWatcher<'a>, goals: Goals, limits: MoveLimits, operator: &'a mut O) -> Self {
         Self {
-            watch,
+            watcher,
             goals,
             limits,
             mover: Mover::default(),
@@ -118,7 +118,7 @@ impl<'a, O: Operator> PlanRun<'a, O> {
             error: None,
             follow_ups: MAX_FOLLOW_UPS,
             idle: (0, 0),
-            unconfirmed: 0,
+            cordon_wait_steps: 0,
             has_cordons: true,
         }
     }
@@ -131,14 +131,14 @@ impl<'a, O: Operator> PlanRun<'a, O> {
     pub async fn carry_out(mut self, plan: &Plan) -> Result<RunOutcome, RunError> {
         self.begin(plan);
         let mut refusals = 0;
-        let mut stops = false;
+        let mut is_stopping = false;
         loop {
-            if !stops && self.operator.stops() {
-                stops = true;
+            if !is_stopping && self.operator.should_stop() {
+                is_stopping = true;
                 self.mover.stop();
             }
-            let begin = self.watch.clock.ticks();
-            match self.step(stops).await.map_err(Error::retriable_if_temporary) {
+            let begin = self.watcher.clock.ticks();
+            match self.step(is_stopping).await.map_err(Error::retriable_if_temporary) {
                 Ok((cluster, progress)) => {
                     if let Some(outcome) = self.review(&cluster, &progress)? {
                         return Ok(outcome);
@@ -158,7 +158,7 @@ impl<'a, O: Operator> PlanRun<'a, O> {
                     self.operator.pause(Some(error.to_string()));
                 }
             }
-            let took = Duration::from_millis((self.watch.clock.ticks().0 - begin.0).unsigned_abs());
+            let took = Duration::from_millis((self.watcher.clock.ticks().0 - begin.0).unsigned_abs());
             self.operator.wait(pause_after(took)).await;
         }
     }
@@ -172,9 +172,9 @@ impl<'a, O: Operator> PlanRun<'a, O> {
     }
 
     /// Takes a snapshot, cordons the leaving brokers, and sends the mover's requests.
-    async fn step(&mut self, stops: bool) -> Result<(Cluster, Progress), Error> {
-        let cluster = self.watch.snapshot().await?.cluster;
-        if !stops && self.error.is_none() && self.has_cordons {
+    async fn step(&mut self, is_stopping: bool) -> Result<(Cluster, Progress), Error> {
+        let cluster = self.watcher.snapshot().await?.cluster;
+        if !is_stopping && self.error.is_none() && self.has_cordons {
             match self.cordon(&cluster).await {
                 Err(error) if error.code() == ErrorCode::INVALID_CONFIG => {
                     self.has_cordons = false;
@@ -184,8 +184,8 @@ impl<'a, O: Operator> PlanRun<'a, O> {
             }
         }
         let (actions, progress) =
-            self.mover.step(&cluster, &self.goals, self.limits, self.watch.clock.ticks());
-        send_actions(self.watch.client, &actions).await.inspect_err(|_| self.mover.failed())?;
+            self.mover.step(&cluster, &self.goals, self.limits, self.watcher.clock.ticks());
+        send_actions(self.watcher.client, &actions).await.inspect_err(|_| self.mover.on_request_failed())?;
         Ok((cluster, progress))
     }
 
@@ -199,7 +199,7 @@ impl<'a, O: Operator> PlanRun<'a, O> {
     async fn cordon(&self, cluster: &Cluster) -> Result<(), Error> {
         for id in self.uncordoned(cluster) {
             let cordon = [("cordoned.log.dirs".to_owned(), Some("*".to_owned()))];
-            self.watch
+            self.watcher
                 .client
                 .alter_configs(&Resource::new(ConfigScope::Broker, id.to_string()), &cordon)
                 .await?;
@@ -209,7 +209,7 @@ impl<'a, O: Operator> PlanRun<'a, O> {
 
     /// Shows the progress. After the end of a plan, returns the outcome or begins another plan.
     fn review(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<RunOutcome>, RunError> {
-        self.operator.show(progress, self.watch.clock.ticks());
+        self.operator.show(progress, self.watcher.clock.ticks());
         if self.goals.only_leaving && progress.pause.is_some() {
             // Leader changes are not worth keeping a drain waiting.
             self.mover.drop_leader_changes();
@@ -227,8 +227,8 @@ impl<'a, O: Operator> PlanRun<'a, O> {
             // The run only ends once a snapshot shows the cordon, because a topic may be created on the
             // broker between a snapshot and the cordon.
             Some(_) if self.has_cordons && self.uncordoned(cluster).next().is_some() => {
-                self.unconfirmed += 1;
-                if self.unconfirmed > MAX_REFUSALS {
+                self.cordon_wait_steps += 1;
+                if self.cordon_wait_steps > MAX_REFUSALS {
                     return impossible("a broker ignores cordoned.log.dirs. Update the broker");
                 }
                 return Ok(None);

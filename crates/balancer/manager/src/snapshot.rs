@@ -58,7 +58,8 @@ impl BalancerSnapshot {
     ) -> Result<Self, Error> {
         let ottla_client::Cluster { id, nodes, .. } = client.cluster_with_fenced().await?;
         let names: BTreeSet<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-        let mut cluster = Cluster { brokers: Vec::new(), topics: configured(client, topics, moves).await? };
+        let mut cluster =
+            Cluster { brokers: Vec::new(), topics: topics_with_configs(client, topics, moves).await? };
         let mut brokers = BTreeMap::new();
         let mut unknown = BTreeSet::new();
         for (broker, logs) in
@@ -110,18 +111,19 @@ impl BalancerSnapshot {
 }
 
 /// Combines topics with their configs and reassignments. Omits topics that were deleted in the meantime.
-async fn configured(
+async fn topics_with_configs(
     client: &Client,
     topics: Vec<ottla_client::Topic>,
     moves: &Reassignments,
 ) -> Result<Vec<Topic>, Error> {
     let keys = [MIN_IN_SYNC, ThrottledReplicas::KEYS[0], ThrottledReplicas::KEYS[1]];
-    let mut found = Vec::with_capacity(topics.len());
-    for part in topics.chunks(TOPICS_PER_REQUEST) {
+    let mut result = Vec::with_capacity(topics.len());
+    for chunk in topics.chunks(TOPICS_PER_REQUEST) {
         let resources: Vec<_> =
-            part.iter().map(|topic| Resource::new(ConfigScope::Topic, &topic.name)).collect();
+            chunk.iter().map(|topic| Resource::new(ConfigScope::Topic, &topic.name)).collect();
         // `false`: without synonyms.
-        for (topic, config) in part.iter().zip(client.describe_configs(&resources, Some(&keys), false).await?)
+        for (topic, config) in
+            chunk.iter().zip(client.describe_configs(&resources, Some(&keys), false).await?)
         {
             let config = match config {
                 Err(error) if error.code() == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => continue,
@@ -132,7 +134,7 @@ async fn configured(
                 at.partition = one.index;
                 partition(one, moves.get(&at))
             });
-            found.push(Topic {
+            result.push(Topic {
                 partitions: partitions.collect(),
                 name: at.topic,
                 id: topic.id,
@@ -143,15 +145,15 @@ async fn configured(
             });
         }
     }
-    Ok(found)
+    Ok(result)
 }
 
-fn partition(known: &ottla_client::Partition, moving: Option<&Reassignment>) -> Partition {
-    let replica = |&broker| Replica { broker, in_sync: known.isr.contains(&broker), ..Replica::default() };
+fn partition(metadata: &ottla_client::Partition, moving: Option<&Reassignment>) -> Partition {
+    let replica = |&broker| Replica { broker, in_sync: metadata.isr.contains(&broker), ..Replica::default() };
     Partition {
-        index: known.index,
-        leader: known.leader,
-        replicas: moving.map_or(&known.replicas, |moving| &moving.replicas).iter().map(replica).collect(),
+        index: metadata.index,
+        leader: metadata.leader,
+        replicas: moving.map_or(&metadata.replicas, |moving| &moving.replicas).iter().map(replica).collect(),
         adding: moving.map(|moving| moving.adding.clone()).unwrap_or_default(),
         removing: moving.map(|moving| moving.removing.clone()).unwrap_or_default(),
         ..Partition::default()
@@ -161,8 +163,9 @@ fn partition(known: &ottla_client::Partition, moving: Option<&Reassignment>) -> 
 /// Fails if ACLs hide one of these topics, for which brokers have logs. Otherwise a broker could look empty
 /// although it is not.
 async fn check_visible(client: &Client, names: impl Iterator<Item = &String>) -> Result<(), Error> {
-    let asked = names.take(UNKNOWN_TOPICS).map(|name| client.describe_topics(std::slice::from_ref(name), 1));
-    let mut errors = join_all(asked).await.into_iter().filter_map(Result::err);
+    let requests =
+        names.take(UNKNOWN_TOPICS).map(|name| client.describe_topics(std::slice::from_ref(name), 1));
+    let mut errors = join_all(requests).await.into_iter().filter_map(Result::err);
     errors.find(|error| error.code() == ErrorCode::TOPIC_AUTHORIZATION_FAILED).map_or(Ok(()), Err)
 }
 
@@ -174,7 +177,7 @@ mod tests {
 
     #[test]
     fn takes_in_sync_sets_only_when_topic_is_the_same() {
-        let known = |id: u8, isr: &[i32]| {
+        let metadata = |id: u8, isr: &[i32]| {
             let replicas = vec![1, 2];
             let isr = isr.to_vec();
             let one = ottla_client::Partition {
@@ -197,10 +200,10 @@ mod tests {
         };
         let cluster = Cluster {
             brokers: Vec::new(),
-            topics: [known(1, &[1, 2]), known(2, &[1, 2])].map(to_snapshot_topic).into(),
+            topics: [metadata(1, &[1, 2]), metadata(2, &[1, 2])].map(to_snapshot_topic).into(),
         };
         let mut snapshot = BalancerSnapshot { id: String::new(), nodes: Vec::new(), cluster };
-        snapshot.renew_in_sync(&[known(3, &[1]), known(1, &[2])]);
+        snapshot.renew_in_sync(&[metadata(3, &[1]), metadata(1, &[2])]);
         let replicas = snapshot.cluster.partitions().flat_map(|(_, partition)| &partition.replicas);
         assert_eq!(replicas.map(|it| it.in_sync).collect::<Vec<_>>(), [false, true, true, true]);
     }

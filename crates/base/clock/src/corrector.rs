@@ -30,7 +30,7 @@ pub struct ClockCorrector {
     skew_ms: i64,
     /// Monotonic time since which the system clock has been neither confirmed nor contradicted.
     undisputed_since: Option<Millis>,
-    lag: Option<StaleFileTimes>,
+    stale_file_times: Option<StaleFileTimes>,
 }
 
 /// The range of modification times that files may have received while the system clock was behind.
@@ -44,7 +44,13 @@ struct StaleFileTimes {
 
 impl Default for ClockCorrector {
     fn default() -> Self {
-        Self { confirmed: None, deletion_limit: Some(UNKNOWN), skew_ms: 0, undisputed_since: None, lag: None }
+        Self {
+            confirmed: None,
+            deletion_limit: Some(UNKNOWN),
+            skew_ms: 0,
+            undisputed_since: None,
+            stale_file_times: None,
+        }
     }
 }
 
@@ -69,7 +75,7 @@ impl ClockCorrector {
     /// The kernel takes modification times from the system clock, so they are too old while that clock is
     /// behind.
     pub fn file_time(&self, modified: Millis) -> Millis {
-        match self.lag {
+        match self.stale_file_times {
             Some(lag) if (lag.from..=lag.to).contains(&modified) => modified.max(lag.until),
             _ => modified,
         }
@@ -105,8 +111,9 @@ impl ClockCorrector {
             let from = machine.plus(-margin_ms);
             let to = machine.plus(margin_ms);
             let until = wall.plus(margin_ms);
-            let old = self.lag.unwrap_or(StaleFileTimes { from, to, until });
-            self.lag = Some(StaleFileTimes { from: from.min(old.from), to: to.max(old.to), until });
+            let old = self.stale_file_times.unwrap_or(StaleFileTimes { from, to, until });
+            self.stale_file_times =
+                Some(StaleFileTimes { from: from.min(old.from), to: to.max(old.to), until });
         }
     }
 
@@ -114,10 +121,10 @@ impl ClockCorrector {
     pub fn decide(&mut self, now: Millis, machine: Millis, round: &ClockRound) {
         let own = ClockOffset::of(machine, now);
         if round.connectivity == Connectivity::Alone {
-            *self = Self { deletion_limit: None, lag: self.lag, ..Self::default() };
+            *self = Self { deletion_limit: None, stale_file_times: self.stale_file_times, ..Self::default() };
             return;
         }
-        let agreed = round.majority(own).or_else(|| self.has_waited(now, own, round).then_some(own));
+        let agreed = round.majority(own).or_else(|| self.check_undisputed(now, own, round).then_some(own));
         match agreed {
             Some(agreed) => {
                 self.confirmed = Some(if own.agrees(agreed) { own } else { agreed });
@@ -132,7 +139,7 @@ impl ClockCorrector {
 
     /// True if the system clock has been unconfirmed for [`TRUST_UNCONFIRMED_AFTER_MS`], and no other node
     /// has contradicted it in that time.
-    fn has_waited(&mut self, now: Millis, own: ClockOffset, round: &ClockRound) -> bool {
+    fn check_undisputed(&mut self, now: Millis, own: ClockOffset, round: &ClockRound) -> bool {
         let waits = round.connectivity == Connectivity::Connected
             && self.confirmed.is_none_or(|confirmed| !confirmed.agrees(own))
             && round.votes(own).all(|vote| vote.agrees(own));

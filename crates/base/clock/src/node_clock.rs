@@ -10,18 +10,18 @@ use crate::{ClockCorrector, ClockOffset, ClockRound};
 /// The system clock, as corrected by a [`ClockCorrector`]. Reading it takes no lock.
 pub struct NodeClock {
     machine: Arc<dyn Clock>,
-    keeper: ArcSwap<ClockCorrector>,
+    corrector: ArcSwap<ClockCorrector>,
 }
 
 impl NodeClock {
     /// Returns a clock that follows `machine`. Nothing expires before the first [`decide`](Self::decide).
     pub fn new(machine: Arc<dyn Clock>) -> Self {
-        Self { machine, keeper: ArcSwap::default() }
+        Self { machine, corrector: ArcSwap::default() }
     }
 
     /// Returns a copy of the current state.
     pub fn corrector(&self) -> ClockCorrector {
-        **self.keeper.load()
+        **self.corrector.load()
     }
 
     /// Returns the system clock without any correction.
@@ -36,28 +36,28 @@ impl NodeClock {
 
     /// Calls [`ClockCorrector::decide`].
     pub fn decide(&self, round: &ClockRound) {
-        self.change(|keeper, now, machine| keeper.decide(now, machine, round));
+        self.change(|corrector, now, machine| corrector.decide(now, machine, round));
     }
 
     fn change(&self, change: impl Fn(&mut ClockCorrector, Millis, Millis)) {
-        self.keeper.rcu(|keeper| {
-            let mut keeper = **keeper;
-            change(&mut keeper, self.ticks(), self.machine.wall());
-            keeper
+        self.corrector.rcu(|corrector| {
+            let mut corrector = **corrector;
+            change(&mut corrector, self.ticks(), self.machine.wall());
+            corrector
         });
     }
 }
 
 impl Clock for NodeClock {
     fn wall(&self) -> Millis {
-        let keeper = self.keeper.load();
+        let corrector = self.corrector.load();
         let machine = self.machine.wall();
         // Without a confirmed time, as on a single node, there is no need to read the monotonic clock.
-        if keeper.confirmed().is_none() { machine } else { keeper.wall(self.ticks(), machine) }
+        if corrector.confirmed().is_none() { machine } else { corrector.wall(self.ticks(), machine) }
     }
 
     fn earliest(&self) -> Millis {
-        self.keeper.load().earliest(self.ticks(), self.machine.wall())
+        self.corrector.load().earliest(self.ticks(), self.machine.wall())
     }
 
     fn uncorrected(&self) -> Millis {
@@ -66,9 +66,9 @@ impl Clock for NodeClock {
 
     fn file_time(&self, modified: Millis) -> Millis {
         // The system clock may have jumped back since the last periodic call of `observe`.
-        let mut keeper = self.corrector();
-        keeper.observe(self.ticks(), self.machine.wall());
-        keeper.file_time(modified)
+        let mut corrector = self.corrector();
+        corrector.observe(self.ticks(), self.machine.wall());
+        corrector.file_time(modified)
     }
 
     fn monotonic(&self) -> Duration {

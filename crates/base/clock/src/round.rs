@@ -46,8 +46,9 @@ impl ClockReading {
     /// response. Returns `None` if the response took too long, for example because this process was paused.
     pub fn new(sent: Millis, now: Millis, machine: Millis, confirmed: Option<Millis>) -> Option<Self> {
         let trip_ms = now.since(sent);
-        let origin = |wall| ClockOffset::of(wall, sent.plus(trip_ms / 2));
-        (trip_ms <= MAX_TRIP_MS).then(|| Self { machine: origin(machine), confirmed: confirmed.map(origin) })
+        let offset_of = |wall| ClockOffset::of(wall, sent.plus(trip_ms / 2));
+        (trip_ms <= MAX_TRIP_MS)
+            .then(|| Self { machine: offset_of(machine), confirmed: confirmed.map(offset_of) })
     }
 }
 

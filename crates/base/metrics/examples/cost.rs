@@ -19,7 +19,7 @@ fn main() {
         topic.add(TopicCounter::TotalProduceRequests, 1);
         topic.add(TopicCounter::MessagesIn, 10);
         topic.add(TopicCounter::BytesIn, 1000);
-        waiting.answered(11, Duration::from_micros(number % 50), Duration::from_micros(number % 900));
+        waiting.record_response(11, Duration::from_micros(number % 50), Duration::from_micros(number % 900));
     }
     println!("{requests} requests, {} bytes", topic.get(TopicCounter::BytesIn));
 }

@@ -81,8 +81,8 @@ pub struct Metrics {
 /// The metrics of one feature. They are defined in the feature's own crate, so that adding a counter rebuilds
 /// few crates.
 pub trait MetricsSource: Send + Sync {
-    /// Writes the metrics. A slow client can block writes to `text`, so do not hold a lock while writing.
-    fn write(&self, text: &mut MetricsWriter);
+    /// Writes the metrics. A slow client can block writes to `writer`, so do not hold a lock while writing.
+    fn write(&self, writer: &mut MetricsWriter);
 }
 
 /// Counters of connections to other nodes.

@@ -87,7 +87,7 @@ impl RequestMetrics {
 
 impl ApiMetrics {
     /// Counts a completed request. `local` is the time spent in the handler, and `remote` the wait after it.
-    pub fn answered(&self, version: i16, local: Duration, remote: Duration) {
+    pub fn record_response(&self, version: i16, local: Duration, remote: Duration) {
         let version = usize::try_from(version).unwrap_or(0).min(VERSIONS - 1);
         self.versions[version].add(1);
         let times = self.times.get_or_init(RequestLatencies::default);
@@ -97,7 +97,7 @@ impl ApiMetrics {
     }
 
     /// Records the throttle time of a response, in milliseconds.
-    pub fn throttled(&self, ms: i32) {
+    pub fn record_throttle_time(&self, ms: i32) {
         if ms > 0 || self.throttles.get().is_some() {
             self.throttles.get_or_init(Histogram::default).record(u64::try_from(ms).unwrap_or(0));
         }
@@ -114,8 +114,8 @@ impl ApiMetrics {
     pub fn count_errors(&self, visit: impl FnOnce(&mut dyn FnMut(i16))) {
         let errors = self.errors.get_or_init(|| Box::new(std::array::from_fn(|_| Counter::default())));
         let add = |code: i16, count| {
-            let place = usize::try_from(i32::from(code) + 1).unwrap_or(0).min(CODES - 1);
-            errors[place].add(count);
+            let index = usize::try_from(i32::from(code) + 1).unwrap_or(0).min(CODES - 1);
+            errors[index].add(count);
         };
         let mut last = 0;
         let mut equal = 0;
@@ -174,9 +174,9 @@ mod tests {
         let requests = RequestMetrics::default();
         let fetch = requests.api("Fetch");
         let _ = requests.api("Produce");
-        fetch.answered(12, Duration::from_micros(3), Duration::from_micros(7));
-        fetch.answered(12, Duration::from_micros(3), Duration::from_micros(7));
-        fetch.answered(i16::MAX, Duration::ZERO, Duration::MAX);
+        fetch.record_response(12, Duration::from_micros(3), Duration::from_micros(7));
+        fetch.record_response(12, Duration::from_micros(3), Duration::from_micros(7));
+        fetch.record_response(i16::MAX, Duration::ZERO, Duration::MAX);
         let waiting = fetch.wait();
         assert_eq!(fetch.waiting(), 1);
         drop(waiting);

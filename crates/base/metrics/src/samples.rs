@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 pub struct SlidingWindow {
     count: usize,
     sample_ms: i64,
-    held: VecDeque<Sample>,
+    samples: VecDeque<Sample>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -24,21 +24,21 @@ impl SlidingWindow {
     /// Creates an empty window of `count` samples, each `sample_ms` milliseconds long.
     #[must_use]
     pub fn new(count: usize, sample_ms: i64) -> Self {
-        Self { count: count.max(1), sample_ms: sample_ms.max(1), held: VecDeque::new() }
+        Self { count: count.max(1), sample_ms: sample_ms.max(1), samples: VecDeque::new() }
     }
 
     /// Adds a value. A negative value undoes an earlier one.
     pub fn add(&mut self, now: i64, value: f64) {
-        self.forget(now);
-        match self.held.back_mut() {
+        self.drop_expired(now);
+        match self.samples.back_mut() {
             Some(sample) if now.saturating_sub(sample.started) < self.sample_ms => {
                 sample.last = sample.last.max(now);
                 sample.sum += value;
             }
             _ => {
-                self.held.push_back(Sample { started: now, last: now, sum: value });
-                while self.held.len() > self.count + 1 {
-                    self.held.pop_front();
+                self.samples.push_back(Sample { started: now, last: now, sum: value });
+                while self.samples.len() > self.count + 1 {
+                    self.samples.pop_front();
                 }
             }
         }
@@ -46,9 +46,9 @@ impl SlidingWindow {
 
     /// Returns the sum of the values in the window.
     pub fn sum(&mut self, now: i64) -> f64 {
-        self.forget(now);
+        self.drop_expired(now);
         // `sum` would return -0 if there are no samples.
-        self.held.iter().fold(0.0, |total, sample| total + sample.sum)
+        self.samples.iter().fold(0.0, |total, sample| total + sample.sum)
     }
 
     /// Returns the milliseconds since the oldest sample began, but at least the duration of one sample.
@@ -66,15 +66,15 @@ impl SlidingWindow {
     }
 
     fn age_ms(&mut self, now: i64) -> i64 {
-        self.forget(now);
-        self.held.front().map_or(0, |oldest| now.saturating_sub(oldest.started).max(0))
+        self.drop_expired(now);
+        self.samples.front().map_or(0, |oldest| now.saturating_sub(oldest.started).max(0))
     }
 
     /// Drops the samples whose last value is older than the window.
-    fn forget(&mut self, now: i64) {
+    fn drop_expired(&mut self, now: i64) {
         let span = self.sample_ms.saturating_mul(i64::try_from(self.count).unwrap_or(i64::MAX));
-        while self.held.front().is_some_and(|sample| now.saturating_sub(sample.last) >= span) {
-            self.held.pop_front();
+        while self.samples.front().is_some_and(|sample| now.saturating_sub(sample.last) >= span) {
+            self.samples.pop_front();
         }
     }
 }
@@ -94,7 +94,7 @@ mod tests {
         samples.add(3000, -5.0);
         assert_eq!((samples.sum(3000), samples.sum(60_000)), (2.0, 0.0));
         (0..96).for_each(|step| samples.add(70_000 + step * 100, 1.0));
-        assert_eq!(samples.held.len(), 4, "the oldest sample is partly in the window");
+        assert_eq!(samples.samples.len(), 4, "the oldest sample is partly in the window");
     }
 
     #[test]

@@ -10,7 +10,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 ///
 /// The page is streamed in chunks, because it takes megabytes if there are thousands of partitions.
 pub struct MetricsWriter {
-    part: String,
+    chunk: String,
     send: Box<dyn FnMut(String) -> bool>,
     /// False if the reader is gone. Further samples are ignored then.
     is_open: bool,
@@ -18,7 +18,7 @@ pub struct MetricsWriter {
 
 /// A metric with its samples.
 pub struct Family<'a> {
-    text: &'a mut MetricsWriter,
+    writer: &'a mut MetricsWriter,
     name: &'a str,
     /// Type and help text. The first sample writes them, so a metric without samples is not on the page.
     header: Option<(&'static str, &'a str)>,
@@ -32,23 +32,23 @@ impl MetricsWriter {
     /// Begins a page whose chunks are passed to `send`, which returns false if the reader is gone.
     #[must_use]
     pub fn new(send: impl FnMut(String) -> bool + 'static) -> Self {
-        Self { part: String::new(), send: Box::new(send), is_open: true }
+        Self { chunk: String::new(), send: Box::new(send), is_open: true }
     }
 
     /// Begins a metric that only grows.
     pub fn counter<'a>(&'a mut self, name: &'a str, help: &'a str) -> Family<'a> {
-        Family { text: self, name, header: Some(("counter", help)) }
+        Family { writer: self, name, header: Some(("counter", help)) }
     }
 
     /// Begins a metric that may grow and fall.
     pub fn gauge<'a>(&'a mut self, name: &'a str, help: &'a str) -> Family<'a> {
-        Family { text: self, name, header: Some(("gauge", help)) }
+        Family { writer: self, name, header: Some(("gauge", help)) }
     }
 
     /// Sends the last chunk.
     pub fn finish(mut self) {
-        if !self.part.is_empty() {
-            let _ = (self.send)(self.part);
+        if !self.chunk.is_empty() {
+            let _ = (self.send)(self.chunk);
         }
     }
 }
@@ -61,18 +61,18 @@ impl Family<'_> {
 
     /// Adds a sample.
     pub fn sample(&mut self, labels: &Labels, value: impl Display) {
-        let Self { name, text: MetricsWriter { part, send, is_open }, header } = self;
+        let Self { name, writer: MetricsWriter { chunk, send, is_open }, header } = self;
         if !*is_open {
             return;
         }
         if let Some((kind, help)) = header.take() {
-            writeln!(part, "# HELP {name} {help}\n# TYPE {name} {kind}").expect("cannot fail");
+            writeln!(chunk, "# HELP {name} {help}\n# TYPE {name} {kind}").expect("cannot fail");
         }
-        part.push_str(name);
-        part.push_str(&labels.0);
-        writeln!(part, " {value}").expect("cannot fail");
-        if part.len() >= CHUNK_BYTES {
-            *is_open = send(std::mem::replace(part, String::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 8)));
+        chunk.push_str(name);
+        chunk.push_str(&labels.0);
+        writeln!(chunk, " {value}").expect("cannot fail");
+        if chunk.len() >= CHUNK_BYTES {
+            *is_open = send(std::mem::replace(chunk, String::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 8)));
         }
     }
 }
@@ -137,8 +137,8 @@ mod tests {
     #[test]
     fn stops_writing_when_reader_is_gone() {
         let (sender, parts) = std::sync::mpsc::channel();
-        let mut text = MetricsWriter::new(move |part| {
-            sender.send(part.len()).expect("the test receives");
+        let mut text = MetricsWriter::new(move |chunk| {
+            sender.send(chunk.len()).expect("the test receives");
             false
         });
         let mut many = text.gauge("many", "Fills several parts");
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn writes_families_with_escaped_labels() {
         let (sender, parts) = std::sync::mpsc::channel();
-        let mut text = MetricsWriter::new(move |part| sender.send(part).is_ok());
+        let mut text = MetricsWriter::new(move |chunk| sender.send(chunk).is_ok());
         text.gauge("empty", "Has no samples");
         let mut family = text.counter("requests_total", "Requests");
         family.value(7);
@@ -167,7 +167,7 @@ mod tests {
         let parts: Vec<String> = parts.iter().collect();
         assert!(
             parts.len() > 2
-                && parts.iter().all(|part| part.len() < CHUNK_BYTES + 100 && part.ends_with('\n'))
+                && parts.iter().all(|chunk| chunk.len() < CHUNK_BYTES + 100 && chunk.ends_with('\n'))
         );
         assert!(parts[0].starts_with(expected), "{}", parts[0]);
     }

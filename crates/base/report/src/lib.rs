@@ -238,7 +238,7 @@ pub struct GroupLag {
 
 impl GroupLag {
     /// True for a share group.
-    pub fn is_queue(&self) -> bool {
+    pub fn is_share_group(&self) -> bool {
         self.kind == "share"
     }
 
@@ -279,7 +279,7 @@ pub struct SharePartitionReport {
     /// Age of that record in milliseconds.
     pub oldest_ms: i64,
     /// The limit that currently prevents further records of the log from being delivered to any member.
-    pub full: Option<QueueLimit>,
+    pub full: Option<SharePartitionLimit>,
     /// Offset of the open transaction that a group with `read_committed` has reached and must wait for.
     pub open_transaction_offset: Option<i64>,
     /// The group's dead letter topic.
@@ -315,7 +315,7 @@ pub struct BlockingKey {
 
 /// A limit on the unfinished records of a share partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum QueueLimit {
+pub enum SharePartitionLimit {
     /// `share.partition.max.record.locks`, applied to the range of offsets from the start offset. A single
     /// slow record is enough to reach it.
     Span,

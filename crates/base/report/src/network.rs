@@ -53,12 +53,12 @@ pub struct NetworkProblem {
 }
 
 /// Returns the problems found in the views of all nodes that responded.
-pub fn findings(views: &[NodeView]) -> Vec<NetworkProblem> {
-    let mut found = Vec::new();
+pub fn find_problems(views: &[NodeView]) -> Vec<NetworkProblem> {
+    let mut problems = Vec::new();
     for view in views {
         for UnreachablePeer { id, role, address, cause, seconds } in &view.unreachable {
             let peer = id.map_or_else(|| format!("the {role}"), |id| format!("{role} {id}"));
-            found.push(NetworkProblem {
+            problems.push(NetworkProblem {
                 evidence: format!(
                     "Node {} cannot reach {peer} at {address} (for {seconds} s): {cause}.",
                     view.id
@@ -67,7 +67,7 @@ pub fn findings(views: &[NodeView]) -> Vec<NetworkProblem> {
                 may_be_down: views.iter().all(|other| Some(other.id) != *id),
             });
         }
-        found.extend(view.is_skewed.then(|| NetworkProblem {
+        problems.extend(view.is_skewed.then(|| NetworkProblem {
             evidence: format!(
                 "The clock of node {} is {} the other nodes.",
                 view.id,
@@ -77,7 +77,7 @@ pub fn findings(views: &[NodeView]) -> Vec<NetworkProblem> {
             may_be_down: false,
         }));
     }
-    found
+    problems
 }
 
 /// Returns a skew in words, such as `12 s ahead of` or `30 days behind`.

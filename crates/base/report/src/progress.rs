@@ -49,8 +49,8 @@ impl From<Packed> for GroupPosition {
 }
 
 impl From<GroupPosition> for Packed {
-    fn from(place: GroupPosition) -> Self {
-        (place.partition, place.leader, place.offset, place.is_assigned, place.motion)
+    fn from(position: GroupPosition) -> Self {
+        (position.partition, position.leader, position.offset, position.is_assigned, position.motion)
     }
 }
 

@@ -56,13 +56,13 @@ pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
 /// Implements [`block_in_place`]. It is not generic, because Tokio's code would be compiled again for each
 /// closure.
 fn hand_over_and_run(work: &mut dyn FnMut()) {
-    let several =
+    let is_multi_threaded =
         Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
     // While this thread blocks it is not a worker, so its call must not be counted. Otherwise the remaining
     // workers would hand over their tasks even for fast calls.
     let interrupted = WATCHED_BY.take().inspect(|rescue| rescue.end_call());
     let polling = PollingGuard::set(false);
-    if several {
+    if is_multi_threaded {
         tokio::task::block_in_place(work);
     } else {
         work();

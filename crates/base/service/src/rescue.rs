@@ -46,7 +46,7 @@ pub(crate) struct Rescue {
     calls: AtomicUsize,
     origin: Instant,
     timer: OwnedFd,
-    is_running: AtomicBool,
+    is_timer_running: AtomicBool,
     /// Time of the timer's last start.
     started: AtomicU64,
     /// Held while the timer is changed.
@@ -64,7 +64,7 @@ pub fn watch_workers(runtime: &Handle) -> io::Result<()> {
         calls: AtomicUsize::new(0),
         origin: Instant::now(),
         timer: timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?,
-        is_running: AtomicBool::new(false),
+        is_timer_running: AtomicBool::new(false),
         started: AtomicU64::new(0),
         changing: Mutex::new(()),
     };
@@ -75,7 +75,7 @@ pub fn watch_workers(runtime: &Handle) -> io::Result<()> {
 }
 
 /// Stops the timer if this thread started it while disk calls were infrequent.
-pub(crate) fn poll_ends() {
+pub(crate) fn on_poll_end() {
     if STOPS_TIMER.take() {
         RESCUE.wait().stop_timer();
     }
@@ -110,7 +110,7 @@ impl Rescue {
         // Either the rescue thread sees this call, or this thread sees that the timer has fired.
         WorkerState::with_own(|own| own.call_began.store(now, SeqCst));
         let age = now.saturating_sub(self.started.load(SeqCst));
-        if !self.is_running.load(SeqCst) {
+        if !self.is_timer_running.load(SeqCst) {
             STOPS_TIMER.set(age > RESTART_US);
             self.start_timer(now);
         } else if others == 0 && age > RESTART_US {
@@ -126,17 +126,21 @@ impl Rescue {
     fn start_timer(&self, now: u64) {
         let _changing = self.changing.lock();
         self.started.store(now, SeqCst);
-        self.is_running.store(true, SeqCst);
+        self.is_timer_running.store(true, SeqCst);
         self.set_timer(TIMER_US);
     }
 
     /// Stops the timer, unless a call relies on it.
     fn stop_timer(&self) {
         let _changing = self.changing.lock();
-        if !self.is_running.swap(false, SeqCst) {
+        if !self.is_timer_running.swap(false, SeqCst) {
             return;
         }
-        if self.calls.load(SeqCst) == 0 { self.set_timer(0) } else { self.is_running.store(true, SeqCst) }
+        if self.calls.load(SeqCst) == 0 {
+            self.set_timer(0)
+        } else {
+            self.is_timer_running.store(true, SeqCst)
+        }
     }
 
     /// Sets the time until the timer fires. 0 stops the timer.
@@ -160,7 +164,7 @@ impl Rescue {
     /// timer.
     fn rescue_slow_calls(&self) {
         let changing = self.changing.lock();
-        self.is_running.store(false, SeqCst);
+        self.is_timer_running.store(false, SeqCst);
         drop(changing);
         let now = self.now();
         for thread in WorkerState::all() {

@@ -105,7 +105,7 @@ fn set_polling(is_polling: bool) -> bool {
         if HAS_DEFERRED_WAKEUPS.take() {
             CURRENT.with(|own| own.woken.lock().drain(..).for_each(Waker::wake));
         }
-        rescue::poll_ends();
+        rescue::on_poll_end();
     }
     before
 }

@@ -54,7 +54,7 @@ struct PendingResponse<A> {
     /// Time after which the requester gets an error instead.
     deadline: Millis,
     to: RequestToken,
-    answer: A,
+    response: A,
 }
 
 impl<C: Core> Leader<C> {
@@ -97,24 +97,29 @@ impl<C: Core> Leader<C> {
             self.unconfirmed.front().is_none_or(|first| first.position == position + 1),
             "only the next record confirms a read"
         );
-        let answers = decision.responses.into_iter();
-        self.waiting.extend(answers.map(|(to, answer)| PendingResponse { position, deadline, to, answer }));
+        let responses = decision.responses.into_iter();
+        self.waiting.extend(responses.map(|(to, response)| PendingResponse {
+            position,
+            deadline,
+            to,
+            response,
+        }));
     }
 
     /// Holds responses back until the next record is committed, or until `deadline`. This prevents stale
     /// reads, because a deposed leader cannot commit that record.
     pub(crate) fn hold_until_confirmed(
         &mut self,
-        answers: Vec<(RequestToken, C::Response)>,
+        responses: Vec<(RequestToken, C::Response)>,
         deadline: Millis,
     ) {
         let position = self.accepted + 1;
-        let answers = answers.into_iter();
-        self.unconfirmed.extend(answers.map(|(to, answer)| PendingResponse {
+        let responses = responses.into_iter();
+        self.unconfirmed.extend(responses.map(|(to, response)| PendingResponse {
             position,
             deadline,
             to,
-            answer,
+            response,
         }));
     }
 
@@ -125,7 +130,7 @@ impl<C: Core> Leader<C> {
 
     /// Takes the responses that wait for a record that the log has not accepted yet.
     pub(crate) fn take_unconfirmed(&mut self) -> Vec<(RequestToken, C::Response)> {
-        self.unconfirmed.drain(..).map(|held| (held.to, held.answer)).collect()
+        self.unconfirmed.drain(..).map(|pending| (pending.to, pending.response)).collect()
     }
 
     /// Records that the log has committed all records before `position`.
@@ -155,5 +160,5 @@ fn pop_if<A>(
     queue: &mut VecDeque<PendingResponse<A>>,
     ready: impl FnOnce(&PendingResponse<A>) -> bool,
 ) -> Option<(RequestToken, A)> {
-    queue.pop_front_if(|first| ready(first)).map(|first| (first.to, first.answer))
+    queue.pop_front_if(|first| ready(first)).map(|first| (first.to, first.response))
 }

@@ -75,12 +75,12 @@ impl<R, A> Decision<R, A> {
 
     /// Returns a decision with a response but no records. The response still waits for the records of earlier
     /// decisions.
-    pub fn answer(to: RequestToken, answer: A) -> Self {
-        Self { records: Vec::new(), responses: vec![(to, answer)] }
+    pub fn answer(to: RequestToken, response: A) -> Self {
+        Self { records: Vec::new(), responses: vec![(to, response)] }
     }
 
     /// Returns a decision with records, and one response to send once they are durable.
-    pub fn with(records: Vec<R>, to: RequestToken, answer: A) -> Self {
-        Self { records, responses: vec![(to, answer)] }
+    pub fn with(records: Vec<R>, to: RequestToken, response: A) -> Self {
+        Self { records, responses: vec![(to, response)] }
     }
 }

@@ -52,7 +52,7 @@ pub trait StateMachine {
 
     /// Reports that the leader was paused for `ms` before `now`, and could not receive commands during that
     /// time.
-    fn paused(_state: &Self::State, _soft: &mut Self::SoftState, _now: Millis, _ms: i64) {}
+    fn on_paused(_state: &Self::State, _soft: &mut Self::SoftState, _now: Millis, _ms: i64) {}
 
     /// Returns when [`due`](Self::due) must be called next.
     fn deadline(soft: &Self::SoftState) -> Option<Millis>;
@@ -124,8 +124,8 @@ impl<M: StateMachine> Replicated<M> {
     /// state may be incomplete.
     pub fn lead(&mut self, now: Millis) {
         let soft = M::lead(&self.committed, now);
-        let ahead = LeaderState { soft, state: self.committed.clone(), audit: VecDeque::new() };
-        self.leader = Some(Leader::new(ahead, self.applied));
+        let leader_state = LeaderState { soft, state: self.committed.clone(), audit: VecDeque::new() };
+        self.leader = Some(Leader::new(leader_state, self.applied));
     }
 
     /// Stops leading and drops all uncommitted records. The driver answers all waiting clients with an error.
@@ -199,9 +199,9 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     /// If this member leads, tells the state machine that it was paused for `ms` before `now`.
-    pub fn paused(&mut self, now: Millis, ms: i64) {
+    pub fn on_paused(&mut self, now: Millis, ms: i64) {
         if let Some(leader) = &mut self.leader {
-            M::paused(&leader.core.state, &mut leader.core.soft, now, ms);
+            M::on_paused(&leader.core.state, &mut leader.core.soft, now, ms);
         }
     }
 

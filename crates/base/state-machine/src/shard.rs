@@ -93,15 +93,15 @@ pub trait Coordinator: Core {
     fn lead(&mut self, ctx: &mut Ctx<'_>) -> DecisionOf<Self>;
 
     /// Undoes a decision whose records the log refused, and returns its responses with `error`.
-    fn refused(
+    fn on_append_refused(
         &mut self,
         ctx: &mut Ctx<'_>,
         decision: DecisionOf<Self>,
         error: ErrorCode,
     ) -> DecisionOf<Self>;
 
-    /// Returns a response of the same type as `answer`, with `error`.
-    fn failed(answer: Self::Response, error: ErrorCode) -> Self::Response;
+    /// Returns a response of the same type as `response`, with `error`.
+    fn error_response(response: Self::Response, error: ErrorCode) -> Self::Response;
 
     /// Takes the side effects of the accepted records.
     fn take_work(&mut self) -> Vec<Self::Work>;
@@ -149,10 +149,10 @@ pub struct AppendFailure {
 /// A partition that this broker leads, and its coordinator.
 ///
 /// The driver passes each decision's records to the log and reports the result with
-/// [`appended`](Self::appended). When the records are durable, it calls [`commit`](Self::commit). After each
-/// call, it sends the responses from [`poll_response`](Self::poll_response) and performs the side effects
-/// from [`poll_work`](Self::poll_work). After each request and each commit, it also carries out the decision
-/// from [`poll_barrier`](Self::poll_barrier).
+/// [`on_appended`](Self::on_appended). When the records are durable, it calls [`commit`](Self::commit). After
+/// each call, it sends the responses from [`poll_response`](Self::poll_response) and performs the side
+/// effects from [`poll_work`](Self::poll_work). After each request and each commit, it also carries out the
+/// decision from [`poll_barrier`](Self::poll_barrier).
 pub struct Shard<C: Coordinator> {
     epoch: LeaderEpoch,
     timeout_ms: i64,
@@ -226,7 +226,7 @@ impl<C: Coordinator> Shard<C> {
     ///
     /// Until a retry succeeds, requests get `NOT_COORDINATOR`. `COORDINATOR_LOAD_IN_PROGRESS` would make
     /// clients wait too long.
-    pub fn load_failed(&mut self) -> bool {
+    pub fn on_load_failed(&mut self) -> bool {
         if let Stage::Loading { failed, .. } = &mut self.stage {
             *failed = true;
         }
@@ -275,11 +275,11 @@ impl<C: Coordinator> Shard<C> {
         from: RequestToken,
         command: C::Command,
     ) -> Result<DecisionOf<C>, ErrorCode> {
-        let deadline = self.answer_deadline(ctx.now);
+        let deadline = self.response_deadline(ctx.now);
         match &mut self.stage {
             Stage::Leading(leader) if C::needs_confirmation(&command) => {
-                let Decision { records, responses: answers } = leader.core.decide(ctx, from, command);
-                leader.hold_until_confirmed(answers, deadline);
+                let Decision { records, responses: unconfirmed } = leader.core.decide(ctx, from, command);
+                leader.hold_until_confirmed(unconfirmed, deadline);
                 Ok(Decision { records, responses: Vec::new() })
             }
             Stage::Leading(leader) => Ok(leader.core.decide(ctx, from, command)),
@@ -326,25 +326,25 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// Returns the deadline of a response that begins to wait at `now`.
-    fn answer_deadline(&self, now: Millis) -> Millis {
+    fn response_deadline(&self, now: Millis) -> Millis {
         now.plus(if self.stalled { STALLED_WAIT_MS } else { self.timeout_ms })
     }
 
     /// Applies the latest decision after the driver has passed its records to the log. If the log refused
     /// some of them, the coordinator undoes those.
-    pub fn appended(
+    pub fn on_appended(
         &mut self,
         ctx: &mut Ctx<'_>,
         mut decision: DecisionOf<C>,
         result: Result<(), AppendFailure>,
     ) {
-        let deadline = self.answer_deadline(ctx.now);
+        let deadline = self.response_deadline(ctx.now);
         let Stage::Leading(leader) = &mut self.stage else { return };
         if let Err(AppendFailure { accepted, error }) = result {
             let refused = decision.records.split_off(accepted);
             leader.accept(Decision { records: decision.records, responses: Vec::new() }, deadline);
             let refused = Decision { records: refused, responses: decision.responses };
-            decision = leader.core.refused(ctx, refused, error_for_client(error));
+            decision = leader.core.on_append_refused(ctx, refused, error_for_client(error));
             // The log would refuse the records of this new decision, too. No client waits for them.
             decision.records.clear();
         }
@@ -377,12 +377,12 @@ impl<C: Coordinator> Shard<C> {
     /// `COORDINATOR_NOT_AVAILABLE`.
     pub fn poll_response(&mut self, now: Millis) -> Option<(RequestToken, C::Response)> {
         let Stage::Leading(leader) = &mut self.stage else { return None };
-        if let Some(answer) = leader.poll_response() {
-            return Some(answer);
+        if let Some(response) = leader.poll_response() {
+            return Some(response);
         }
-        let (token, answer) = leader.poll_overdue(now)?;
+        let (token, response) = leader.poll_overdue(now)?;
         self.stalled = true;
-        Some((token, C::failed(answer, error_for_client(ErrorCode::REQUEST_TIMED_OUT))))
+        Some((token, C::error_response(response, error_for_client(ErrorCode::REQUEST_TIMED_OUT))))
     }
 
     /// Takes the next side effect whose records are durable.

@@ -10,21 +10,21 @@ use crate::{
 mod groups;
 mod listeners;
 
-/// Appends every violated rule to `rules`.
-pub(crate) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>) {
-    not_empty(layers, rules);
-    node_id(config, layers, rules);
-    listeners::check(config, layers, rules);
-    voters(config, layers, rules);
-    auto_join(config, rules);
-    cordoned(config, layers, rules);
-    limits(config, layers, rules);
-    groups::check(layers, rules);
+/// Appends every violated rule to `violations`.
+pub(crate) fn check(config: &BrokerConfig, layers: &Layers, violations: &mut Vec<RuleViolation>) {
+    not_empty(layers, violations);
+    node_id(config, layers, violations);
+    listeners::check(config, layers, violations);
+    voters(config, layers, violations);
+    auto_join(config, violations);
+    cordoned(config, layers, violations);
+    limits(config, layers, violations);
+    groups::check(layers, violations);
     for key in
         ["request.timeout.ms", "socket.connection.setup.timeout.ms", "socket.connection.setup.timeout.max.ms"]
     {
         if layers.number(key) < 1 {
-            rules.push(RuleViolation::new(
+            violations.push(RuleViolation::new(
                 key,
                 "Each request to another node would time out",
                 "write 1 or more",
@@ -33,13 +33,13 @@ pub(crate) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule
     }
     if config.broker_heartbeat_interval_ms < 0 {
         let problem = "The broker would send heartbeats without a pause";
-        rules.push(RuleViolation::new("broker.heartbeat.interval.ms", problem, "write 1 or more"));
+        violations.push(RuleViolation::new("broker.heartbeat.interval.ms", problem, "write 1 or more"));
     }
-    rules.extend(unsupported::rules(layers));
+    violations.extend(unsupported::violations(layers));
 }
 
 /// Checks that required settings are present, and that lists which need an entry are not empty.
-fn not_empty(layers: &Layers, rules: &mut Vec<RuleViolation>) {
+fn not_empty(layers: &Layers, violations: &mut Vec<RuleViolation>) {
     let values = [
         ("process.roles", "[broker, controller]", "use broker,controller for a node that is both"),
         ("listeners", "any non-empty value", "remove the line to use the default (PLAINTEXT://:9092)"),
@@ -63,7 +63,7 @@ fn not_empty(layers: &Layers, rules: &mut Vec<RuleViolation>) {
     for (key, valid, remedy) in values {
         if layers.explicit_text(key).is_some() && layers.list(key).is_empty() {
             let problem = format!("Configuration '{key}' must not be empty. Valid values include: {valid}");
-            rules.push(RuleViolation::new(key, problem, remedy).with_prefix(MessagePrefix::None));
+            violations.push(RuleViolation::new(key, problem, remedy).with_prefix(MessagePrefix::None));
         }
     }
     let required = [
@@ -74,15 +74,15 @@ fn not_empty(layers: &Layers, rules: &mut Vec<RuleViolation>) {
     for (key, remedy) in required {
         if layers.explicit_text(key).is_none() {
             let problem = format!("Missing required configuration \"{key}\" which has no default value.");
-            rules.push(RuleViolation::new(key, problem, remedy));
+            violations.push(RuleViolation::new(key, problem, remedy));
         }
     }
 }
 
-fn node_id(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>) {
+fn node_id(config: &BrokerConfig, layers: &Layers, violations: &mut Vec<RuleViolation>) {
     let broker_id = layers.number("broker.id");
     if broker_id >= 0 && layers.explicit_text("node.id").is_some() && broker_id != i64::from(config.node_id) {
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             "broker.id",
             "`node.id` and `broker.id` must be set to the same value. `broker.id` is deprecated, please use `node.id` \
              instead.",
@@ -92,38 +92,38 @@ fn node_id(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation
 }
 
 /// Checks that the quorum's voters fit this node's id and roles.
-fn voters(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>) {
+fn voters(config: &BrokerConfig, layers: &Layers, violations: &mut Vec<RuleViolation>) {
     const KEY: &str = "controller.quorum.voters";
     let quorum = &config.quorum;
     let ids: Vec<String> = quorum.voters.iter().map(|voter| voter.id.to_string()).collect();
     let is_voter = quorum.voters.iter().any(|voter| voter.id == config.node_id);
     let id = config.node_id;
-    let shown = ids.join(",");
+    let voter_ids = ids.join(",");
     // A missing node id is reported by `not_empty` alone.
-    let is_numbered = layers.explicit_text("node.id").is_some();
-    if config.is_controller && is_numbered && !ids.is_empty() && !is_voter {
-        rules.push(RuleViolation::new(
+    let has_node_id = layers.explicit_text("node.id").is_some();
+    if config.is_controller && has_node_id && !ids.is_empty() && !is_voter {
+        violations.push(RuleViolation::new(
             KEY,
             format!(
                 "If process.roles contains the 'controller' role, the node id {id} must be included in the set of \
-                 voters {KEY}=Set({shown})"
+                 voters {KEY}=Set({voter_ids})"
             ),
             format!("add {id}@host:port, the address of this process's controller listener"),
         ));
     }
     if config.is_broker && !config.is_controller && is_voter {
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             KEY,
             format!(
                 "If process.roles contains just the 'broker' role, the node id {id} must not be included in the set \
-                 of voters {KEY}=Set({shown})"
+                 of voters {KEY}=Set({voter_ids})"
             ),
             "give this broker another node.id, or set process.roles=broker,controller",
         ));
     }
     // A combined broker and controller needs no voters, because it then forms a quorum on its own.
     if config.is_broker && !config.is_controller && ids.is_empty() && quorum.bootstrap_servers.is_empty() {
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             KEY,
             "If using process.roles, either controller.quorum.bootstrap.servers must contain the set of bootstrap \
              controllers or controller.quorum.voters must contain a parseable set of controllers.",
@@ -132,9 +132,9 @@ fn voters(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>
     }
 }
 
-fn auto_join(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
+fn auto_join(config: &BrokerConfig, violations: &mut Vec<RuleViolation>) {
     if config.quorum.auto_join && !config.is_controller {
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             "controller.quorum.auto.join.enable",
             "controller.quorum.auto.join.enable is only supported when process.roles contains the 'controller' role.",
             "remove it, because only controllers join the quorum",
@@ -142,7 +142,7 @@ fn auto_join(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
     }
 }
 
-fn cordoned(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>) {
+fn cordoned(config: &BrokerConfig, layers: &Layers, violations: &mut Vec<RuleViolation>) {
     const KEY: &str = "cordoned.log.dirs";
     let named = layers.list(KEY);
     let dirs = &config.dirs.log_dirs;
@@ -158,16 +158,16 @@ fn cordoned(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolatio
             )
         })
     };
-    rules.extend(
+    violations.extend(
         problem.map(|problem| RuleViolation::new(KEY, problem, "name directories of log.dirs, or * for all")),
     );
 }
 
 /// Checks sizes, counts and timeouts, most of which must not exceed a related setting.
-fn limits(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>) {
+fn limits(config: &BrokerConfig, layers: &Layers, violations: &mut Vec<RuleViolation>) {
     let mut must = |holds: bool, key: &'static str, problem: &str, remedy: &str| {
         if !holds {
-            rules.push(RuleViolation::new(key, problem, remedy));
+            violations.push(RuleViolation::new(key, problem, remedy));
         }
     };
     let retention = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"]

@@ -28,7 +28,7 @@ const CLIENT_PASSWORDS: &str = "KAFKA_CLIENT_PASSWORDS";
 type User = (String, String);
 
 /// True if this module reads the variable.
-pub(super) fn reads(variable: &str) -> bool {
+pub(super) fn is_bitnami_variable(variable: &str) -> bool {
     let is_named = |name: &&str| *name == variable || variable.strip_suffix("_FILE") == Some(name);
     BITNAMI.iter().any(|names| names.iter().any(is_named))
 }
@@ -49,7 +49,9 @@ impl Bitnami {
         environment: &[(String, String)],
         files: ReadFile,
     ) -> Result<Option<Self>, ConfigErrors> {
-        let is_own = |name: &str| name.starts_with(CFG) || name == "ALLOW_PLAINTEXT_LISTENER" || reads(name);
+        let is_own = |name: &str| {
+            name.starts_with(CFG) || name == "ALLOW_PLAINTEXT_LISTENER" || is_bitnami_variable(name)
+        };
         if !environment.iter().any(|(name, _)| is_own(name)) {
             return Ok(None);
         }
@@ -124,12 +126,12 @@ impl Bitnami {
     ///
     /// # Errors
     /// If a listener lacks its key store or its passwords.
-    pub(crate) fn secure(&self, settings: &mut Settings) -> Result<Vec<String>, ConfigErrors> {
+    pub(crate) fn add_security_settings(&self, settings: &mut Settings) -> Result<Vec<String>, ConfigErrors> {
         let listeners = protocols(settings);
         if listeners.values().any(|protocol| protocol.ends_with("SSL")) && !has_foreign_key_store(settings) {
             self.add_stores(settings)?;
         }
-        let clients = self.clients()?;
+        let clients = self.client_users()?;
         let mut warnings = Vec::new();
         let with_sasl: Vec<_> =
             listeners.iter().filter(|(_, protocol)| protocol.starts_with("SASL")).collect();
@@ -146,26 +148,28 @@ impl Bitnami {
             return Ok(warnings);
         }
         for (listener, _) in with_sasl {
-            self.add_logins(settings, listener, &clients)?;
+            self.add_login_modules(settings, listener, &clients)?;
         }
         // The initial SCRAM users are collected even without a SASL listener, because the controller creates
         // them and may have no such listener itself.
         for mechanism in [SaslMechanism::ScramSha256, SaslMechanism::ScramSha512] {
             let mut users: BTreeMap<_, _> = clients.iter().cloned().collect();
-            for (key, user) in [(BETWEEN_BROKERS, self.broker()), (TO_CONTROLLERS, self.controller())] {
+            for (key, user) in
+                [(BETWEEN_BROKERS, self.inter_broker_user()), (TO_CONTROLLERS, self.controller_user())]
+            {
                 if settings.text(key) == Some(mechanism.name()) {
                     users.extend(user);
                 }
             }
             let logins =
                 users.iter().map(|(name, password)| PasswordCredentials::new(mechanism, name, password));
-            settings.first_users.extend(logins);
+            settings.initial_scram_users.extend(logins);
         }
         Ok(warnings)
     }
 
     /// Returns the users in `KAFKA_CLIENT_USERS` with their passwords. Empty if no passwords are set.
-    fn clients(&self) -> Result<Vec<User>, ConfigErrors> {
+    fn client_users(&self) -> Result<Vec<User>, ConfigErrors> {
         let split = |text: &str| -> Vec<String> {
             text.split([',', ';', ' ']).filter(|item| !item.is_empty()).map(str::to_owned).collect()
         };
@@ -185,7 +189,7 @@ impl Bitnami {
     }
 
     /// Adds the enabled mechanisms and the JAAS login modules of a SASL listener.
-    fn add_logins(
+    fn add_login_modules(
         &self,
         settings: &mut Settings,
         listener: &str,
@@ -197,13 +201,13 @@ impl Bitnami {
             set_default(settings, TO_CONTROLLERS, "PLAIN");
             let mechanism = settings.text(TO_CONTROLLERS).unwrap_or_default().to_owned();
             set_default(settings, &own_enabled, &mechanism);
-            ("KAFKA_CONTROLLER_PASSWORD", self.controller(), Vec::new())
+            ("KAFKA_CONTROLLER_PASSWORD", self.controller_user(), Vec::new())
         } else if is_between_brokers(settings, listener) {
             set_default(settings, BETWEEN_BROKERS, "PLAIN");
             // If no inter-broker user is set, brokers authenticate as the first client user. This is not done
             // with an authorizer, because that user would then need the permissions of a broker.
             let may_borrow = non_blank(settings, "authorizer.class.name").is_none();
-            let own = self.broker().or(if may_borrow { clients.first().cloned() } else { None });
+            let own = self.inter_broker_user().or(if may_borrow { clients.first().cloned() } else { None });
             ("KAFKA_INTER_BROKER_PASSWORD", own, clients.to_vec())
         } else {
             (CLIENT_PASSWORDS, None, clients.to_vec())
@@ -228,11 +232,11 @@ impl Bitnami {
         Ok(())
     }
 
-    fn broker(&self) -> Option<User> {
+    fn inter_broker_user(&self) -> Option<User> {
         self.user("KAFKA_INTER_BROKER", "user")
     }
 
-    fn controller(&self) -> Option<User> {
+    fn controller_user(&self) -> Option<User> {
         self.user("KAFKA_CONTROLLER", "controller_user")
     }
 

@@ -73,9 +73,9 @@ fn is_default(given: &Settings, key: &str) -> bool {
 /// `advertised.port`.
 fn old_addresses(given: &Settings) -> Vec<(&'static str, String)> {
     let text = |key| non_blank(given, key);
-    let mut found = Vec::new();
+    let mut derived = Vec::new();
     if text("advertised.listeners").is_some() {
-        return found;
+        return derived;
     }
     let host = text("host.name").unwrap_or_default();
     let port = text("port").unwrap_or("9092");
@@ -83,14 +83,14 @@ fn old_addresses(given: &Settings) -> Vec<(&'static str, String)> {
     if is_advertised {
         let host = text("advertised.host.name").unwrap_or(host);
         let port = text("advertised.port").unwrap_or(port);
-        found.push(("advertised.listeners", format!("PLAINTEXT://{host}:{port}")));
+        derived.push(("advertised.listeners", format!("PLAINTEXT://{host}:{port}")));
     }
     // Such a broker advertises its host name by default. Setting `listeners` keeps Ottla from advertising
     // localhost instead.
     if text("listeners").is_none() && (is_advertised || text("zookeeper.connect").is_some()) {
-        found.push(("listeners", format!("PLAINTEXT://{host}:{port}")));
+        derived.push(("listeners", format!("PLAINTEXT://{host}:{port}")));
     }
-    found
+    derived
 }
 
 fn broker_id(given: &Settings) -> Option<i64> {

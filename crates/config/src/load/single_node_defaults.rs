@@ -10,7 +10,7 @@ use crate::{
 
 /// Adds the defaults for a single-node cluster to the first source. Environment variables and arguments take
 /// precedence, and the default addresses depend on what they set.
-pub(super) fn config(sources: &mut [FlatSource]) {
+pub(super) fn add_defaults(sources: &mut [FlatSource]) {
     let (defaults, set) = sources.split_first_mut().expect("four sources");
     let text =
         |key: &str| set.iter().rev().find_map(|source| source.settings.get(key)).map(|set| set.text.clone());
@@ -30,21 +30,21 @@ pub(super) fn config(sources: &mut [FlatSource]) {
     // A node with both roles is assumed to be alone unless one of these lists has several controllers.
     let controllers = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"];
     if combined && !controllers.iter().any(|key| text(key).is_some_and(|list| list.contains(','))) {
-        one_replica(defaults);
+        use_one_replica(defaults);
     }
     // Blank values are refused later, and defaults derived from them would only add confusing errors.
     let filled = |key: &str| text(key).filter(|text| !text.trim().is_empty());
     let listeners = filled("listeners");
     let advertised = filled("advertised.listeners");
     if combined {
-        listen(defaults, set, &listeners, &advertised);
+        add_default_listeners(defaults, set, &listeners, &advertised);
     } else if let (None, Some(advertised), Some("broker")) = (listeners, advertised, roles.as_deref()) {
         defaults.set("listeners", on_all_addresses(&advertised).join(","), Origin::ZeroConfig);
     }
 }
 
 /// Gives the internal topics one replica, because there is no other node for a second one.
-fn one_replica(defaults: &mut FlatSource) {
+fn use_one_replica(defaults: &mut FlatSource) {
     for key in ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"] {
         defaults.set(format!("{key}.replication.factor"), "1", Origin::ZeroConfig);
     }
@@ -67,13 +67,13 @@ const MAP: &str = "listener.security.protocol.map";
 ///
 /// If the client listeners are set explicitly, the controller gets an ephemeral port, so that two nodes can
 /// run on one machine.
-fn listen(
+fn add_default_listeners(
     defaults: &mut FlatSource,
-    set: &mut [FlatSource],
+    explicit_sources: &mut [FlatSource],
     listeners: &Option<String>,
     advertised: &Option<String>,
 ) {
-    let is_set = |key: &str| set.iter().any(|source| source.settings.contains_key(key));
+    let is_set = |key: &str| explicit_sources.iter().any(|source| source.settings.contains_key(key));
     let names_controller = is_set("controller.listener.names");
     // Port 0 lets the kernel choose the controller's port. The last arm is for operators who have configured
     // the controller listener themselves.
@@ -88,19 +88,19 @@ fn listen(
             defaults.set("listeners", entries.join(","), Origin::ZeroConfig);
         }
         (Some(listeners), _) if !names_controller && !listeners.to_uppercase().contains("CONTROLLER://") => {
-            append(set, "listeners", "CONTROLLER://127.0.0.1:0");
+            append(explicit_sources, "listeners", "CONTROLLER://127.0.0.1:0");
         }
         (Some(_), _) => return,
     }
     if !names_controller {
-        map_controller(defaults, set);
+        map_controller(defaults, explicit_sources);
     }
 }
 
 /// Adds the default controller listener to the protocol map. The operator did not configure this listener, so
 /// their map has no entry for it.
-fn map_controller(defaults: &mut FlatSource, set: &mut [FlatSource]) {
-    let Some(map) = set.iter().rev().find_map(|source| source.settings.get(MAP)) else {
+fn map_controller(defaults: &mut FlatSource, explicit_sources: &mut [FlatSource]) {
+    let Some(map) = explicit_sources.iter().rev().find_map(|source| source.settings.get(MAP)) else {
         // The default map lacks the controller's listener if the operator's listeners use SSL or SASL.
         let default = find(Scope::Broker, MAP).and_then(Key::default_text).unwrap_or_default();
         defaults.set(MAP, format!("{default},CONTROLLER:PLAINTEXT"), Origin::ZeroConfig);
@@ -111,13 +111,13 @@ fn map_controller(defaults: &mut FlatSource, set: &mut [FlatSource]) {
     }
     let mut names = map.text.split(',').filter_map(|entry| entry.split(':').next());
     if !names.any(|name| name.trim().eq_ignore_ascii_case("CONTROLLER")) {
-        append(set, MAP, "CONTROLLER:PLAINTEXT");
+        append(explicit_sources, MAP, "CONTROLLER:PLAINTEXT");
     }
 }
 
 /// Appends an entry to a list, in the source whose value is in effect.
-fn append(set: &mut [FlatSource], key: &str, entry: &str) {
-    let settings = set.iter_mut().rev().find_map(|source| source.settings.get_mut(key));
+fn append(explicit_sources: &mut [FlatSource], key: &str, entry: &str) {
+    let settings = explicit_sources.iter_mut().rev().find_map(|source| source.settings.get_mut(key));
     let setting = settings.expect("the caller has read it");
     setting.text = format!("{},{entry}", setting.text.trim_end_matches([',', ' ']));
 }

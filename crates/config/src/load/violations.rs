@@ -12,8 +12,8 @@ use crate::{
 
 impl ConfigErrors {
     /// Converts violated rules to errors, adding the origin and the value of each rule's key.
-    pub fn of_rules(rules: Vec<RuleViolation>, settings: &Settings) -> Self {
-        let place = |key: &str| match settings.get(key) {
+    pub fn of_rules(violations: Vec<RuleViolation>, settings: &Settings) -> Self {
+        let describe_setting = |key: &str| match settings.get(key) {
             // The query string of the remote storage URL may contain a signature, which is a credential.
             Some(setting) if is_password(key) || key == remote::URL && setting.text.contains('?') => {
                 format!("{}: {key}=\"[hidden]\"", setting.origin)
@@ -24,12 +24,12 @@ impl ConfigErrors {
             Some(setting) => format!("{}: {key}=\"{}\"", setting.origin, setting.text),
             None => key.to_owned(),
         };
-        let error = |rule: RuleViolation| ConfigError::Rule {
-            place: place(rule.key),
-            problem: rule.problem,
-            remedy: rule.remedy,
+        let error = |violation: RuleViolation| ConfigError::Rule {
+            place: describe_setting(violation.key),
+            problem: violation.problem,
+            remedy: violation.remedy,
         };
-        Self(rules.into_iter().map(error).collect())
+        Self(violations.into_iter().map(error).collect())
     }
 }
 

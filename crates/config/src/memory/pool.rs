@@ -30,7 +30,7 @@ pub enum MemoryPool {
     ShareSessions,
     /// Share groups: records that wait for a retry or for an earlier record with the same key, and their
     /// unpacked batches.
-    Queues,
+    ShareGroups,
     /// The key maps of compaction.
     Compaction,
     /// Producer ids, groups with their offsets, and transactional ids. This pool also gets the memory that
@@ -69,7 +69,7 @@ impl MemoryPool {
         Self::Followers,
         Self::FetchSessions,
         Self::ShareSessions,
-        Self::Queues,
+        Self::ShareGroups,
         Self::Compaction,
         Self::ClientState,
         Self::RocksDb,
@@ -92,7 +92,7 @@ impl MemoryPool {
             Self::Followers => "followers",
             Self::FetchSessions => "fetch_sessions",
             Self::ShareSessions => "share_sessions",
-            Self::Queues => "queues",
+            Self::ShareGroups => "queues",
             Self::Compaction => "compaction",
             Self::ClientState => "client_state",
             Self::RocksDb => "rocksdb",
@@ -128,7 +128,7 @@ impl MemoryPool {
             Self::Followers => (4, 2, Some(256)),
             Self::FetchSessions => (3, 1, Some(256)),
             Self::ShareSessions => (1, 0, Some(64)),
-            Self::Queues => (6, 0, Some(512)),
+            Self::ShareGroups => (6, 0, Some(512)),
             Self::Compaction => (6, 2, Some(128)),
             Self::ClientState => (21, 0, None),
             Self::RocksDb => (0, 5 * dirs, Some(5 * dirs)),

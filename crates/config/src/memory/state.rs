@@ -27,7 +27,7 @@ use std::{
 use ottla_types::{Millis, WarningLimit};
 
 /// Each kind of state may always use the limit divided by this number, split equally among its reservations.
-const SMALL: usize = 4;
+const GUARANTEED_DIVISOR: usize = 4;
 /// Time in milliseconds between two equal warnings about a client.
 const WARNING_MS: i64 = 60_000;
 /// Maximum length in bytes of a name in a warning. Longer names are truncated.
@@ -93,7 +93,7 @@ pub struct ClientStateMemory {
     limit: usize,
     used: AtomicUsize,
     /// Number of reservations that are not empty, by [`StateKind`].
-    holders: [AtomicUsize; 3],
+    reservation_counts: [AtomicUsize; 3],
     warnings: WarningLimit<8, WARNING_MS>,
 }
 
@@ -101,7 +101,7 @@ impl ClientStateMemory {
     /// Creates a tracker with a limit of `limit` bytes and no usage.
     pub fn new(limit: usize) -> Arc<Self> {
         let warnings = WarningLimit::default();
-        Arc::new(Self { limit, used: AtomicUsize::new(0), holders: Default::default(), warnings })
+        Arc::new(Self { limit, used: AtomicUsize::new(0), reservation_counts: Default::default(), warnings })
     }
 
     /// Returns the limit in bytes.
@@ -122,7 +122,7 @@ impl ClientStateMemory {
     }
 
     /// Returns an empty reservation, for one partition.
-    pub fn holding(self: &Arc<Self>, kind: StateKind) -> StateReservation {
+    pub fn new_reservation(self: &Arc<Self>, kind: StateKind) -> StateReservation {
         StateReservation { memory: Arc::clone(self), kind, bytes: 0 }
     }
 
@@ -132,9 +132,9 @@ impl ClientStateMemory {
             StateKind::Groups => ("groups", "Delete unused groups, lower offsets.retention.minutes"),
             StateKind::Transactions => ("transactional ids", "Make the client reuse its transactional ids"),
         };
-        let verdict = if is_admitted { "will soon be refused" } else { "are refused" };
+        let outcome = if is_admitted { "will soon be refused" } else { "are refused" };
         format!(
-            "New {state} of {creator} {verdict}. The state of all clients takes {} KiB on this node, and its \
+            "New {state} of {creator} {outcome}. The state of all clients takes {} KiB on this node, and its \
              limit is {} KiB. {remedy}, or give the node more memory (ottla.memory.bytes)",
             self.used() >> 10,
             self.limit >> 10
@@ -165,25 +165,25 @@ impl StateReservation {
         // If the reservation shrinks, the difference wraps around, so that adding it subtracts.
         self.memory.used.fetch_add(bytes.wrapping_sub(before), Relaxed);
         if before == 0 {
-            self.holders().fetch_add(1, Relaxed);
+            self.reservation_count().fetch_add(1, Relaxed);
         } else if bytes == 0 {
-            self.holders().fetch_sub(1, Relaxed);
+            self.reservation_count().fetch_sub(1, Relaxed);
         }
     }
 
-    fn holders(&self) -> &AtomicUsize {
-        &self.memory.holders[self.kind as usize]
+    fn reservation_count(&self) -> &AtomicUsize {
+        &self.memory.reservation_counts[self.kind as usize]
     }
 
     /// Returns the size in bytes up to which a reservation may always grow.
-    fn share(&self) -> usize {
-        self.memory.limit / SMALL / self.holders().load(Relaxed).max(1)
+    fn guaranteed_share(&self) -> usize {
+        self.memory.limit / GUARANTEED_DIVISOR / self.reservation_count().load(Relaxed).max(1)
     }
 
     /// True if this reservation is large enough to be affected by a memory shortage. The threshold is below
     /// its guaranteed share, so that idle state expires before new state is refused.
     pub fn is_large(&self) -> bool {
-        self.bytes > self.share() / 2
+        self.bytes > self.guaranteed_share() / 2
     }
 
     /// True if the idle state of this reservation must expire early.
@@ -193,19 +193,19 @@ impl StateReservation {
 
     /// True if this reservation may grow by `bytes`.
     pub fn has_room_for(&self, bytes: usize) -> bool {
-        self.memory.used() + bytes <= self.memory.limit || self.bytes + bytes <= self.share()
+        self.memory.used() + bytes <= self.memory.limit || self.bytes + bytes <= self.guaranteed_share()
     }
 
     /// Decides whether `creator` may add `bytes` of state. If so, the caller must add them to this
     /// reservation. `now` comes from the monotonic clock.
     pub fn admit(&self, creator: &StateCreator<'_>, bytes: usize, now: Millis) -> StateAdmission {
         let is_admitted = self.has_room_for(bytes);
-        let is_near = self.memory.used() > self.memory.limit / 8 * 7 && self.is_large();
+        let is_near_limit = self.memory.used() > self.memory.limit / 8 * 7 && self.is_large();
         let subject = (self.kind, is_admitted, now.0 / WARNING_MS);
-        let warns = (is_near || !is_admitted) && self.memory.warnings.admits(subject, now);
+        let should_warn = (is_near_limit || !is_admitted) && self.memory.warnings.admits(subject, now);
         StateAdmission {
             is_admitted,
-            warning: warns.then(|| self.memory.warning(self.kind, creator, is_admitted)),
+            warning: should_warn.then(|| self.memory.warning(self.kind, creator, is_admitted)),
         }
     }
 }
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn lets_one_kind_use_the_whole_limit_and_warns_before() {
         let memory = ClientStateMemory::new(8000);
-        let mut holding = memory.holding(StateKind::Transactions);
+        let mut holding = memory.new_reservation(StateKind::Transactions);
         let warnings = fill(&mut holding);
         assert_eq!(memory.used(), 8000);
         let [soon, refused] = &warnings[..] else { panic!("{warnings:?}") };
@@ -252,11 +252,11 @@ mod tests {
     #[test]
     fn spares_small_holdings_when_another_one_is_flooded() {
         let memory = ClientStateMemory::new(8000);
-        let mut flooded = memory.holding(StateKind::Producers);
+        let mut flooded = memory.new_reservation(StateKind::Producers);
         fill(&mut flooded);
         assert!(flooded.must_shrink());
         for (kind, share) in [(StateKind::Producers, 1000), (StateKind::Groups, 2000)] {
-            let mut other = memory.holding(kind);
+            let mut other = memory.new_reservation(kind);
             fill(&mut other);
             assert_eq!(other.bytes(), share);
             assert!(other.must_shrink(), "a holding that refuses must also expire");

@@ -34,11 +34,12 @@ impl Secrets {
         let mut total = 0;
         for (name, value) in broker.iter().chain(cluster) {
             for text in secret_parts(name, value) {
-                let found = count(&text, |provider| providers.names().any(|name| name == provider));
-                if found == 0 || secrets.by_text.contains_key(&text) {
+                let placeholder_count =
+                    count(&text, |provider| providers.names().any(|name| name == provider));
+                if placeholder_count == 0 || secrets.by_text.contains_key(&text) {
                     continue;
                 }
-                total += found;
+                total += placeholder_count;
                 let secret = if total <= MAX_PLACEHOLDERS {
                     replace(&text, providers).map(|filled| Secret(filled.unwrap_or_default()))
                 } else {
@@ -72,21 +73,21 @@ pub(crate) fn is_password_option(option: &str) -> bool {
 /// Refuses new values with placeholders that would never be resolved. This check does not call any provider.
 ///
 /// The configs of one broker resource (this broker's, or the cluster-wide defaults) change from `before` to
-/// `wanted`, and `other` holds those of the other resource.
+/// `after`, and `other` holds those of the other resource.
 pub(crate) fn check(
     providers: &Providers,
     before: &Overrides,
-    wanted: &Overrides,
+    after: &Overrides,
     other: &Overrides,
 ) -> Result<(), String> {
     let is_declared = |provider: &str| providers.names().any(|name| name == provider);
     let is_dynamic = |provider: &str| {
-        let lists = [wanted, other].into_iter().filter_map(|values| values.get(PROVIDERS));
+        let lists = [after, other].into_iter().filter_map(|values| values.get(PROVIDERS));
         lists.flat_map(|list| list.split(',')).any(|name| name.trim() == provider)
     };
     // Unknown keys are not checked, because they have no effect here and may belong to plug-ins of Kafka
     // brokers in the same cluster.
-    let known = wanted.iter().filter(|(name, _)| table::find_broker(name).is_some());
+    let known = after.iter().filter(|(name, _)| table::find_broker(name).is_some());
     for (name, value) in known.filter(|(name, value)| before.get(*name) != Some(*value)) {
         if count(value, |provider| !is_declared(provider) && is_dynamic(provider)) > 0 {
             return Err(format!(

@@ -116,51 +116,55 @@ pub(super) fn key(name: &str) -> Option<PlugInKey> {
 ///
 /// # Errors
 /// The first setting that is missing, invalid or unsupported.
-pub(super) fn store(keys: PlugIn<'_>, request_timeout_ms: i64) -> Result<StoreConfig, RuleViolation> {
-    refuse_restrictions(keys)?;
-    let name = |key| keys.required(key).map(str::to_owned);
-    let (place, options) = match keys.required(BACKEND)?.strip_prefix(BACKEND_PACKAGE) {
+pub(super) fn store(plug_in: PlugIn<'_>, request_timeout_ms: i64) -> Result<StoreConfig, RuleViolation> {
+    refuse_restrictions(plug_in)?;
+    let name = |key| plug_in.required(key).map(str::to_owned);
+    let (location, options) = match plug_in.required(BACKEND)?.strip_prefix(BACKEND_PACKAGE) {
         Some("filesystem.FileSystemStorage") => (StoreLocation::Directory(name(ROOT)?.into()), Vec::new()),
-        Some("s3.S3Storage") => (StoreLocation::S3 { bucket: name(S3_BUCKET)? }, s3(keys)?),
-        Some("gcs.GcsStorage") => (StoreLocation::Google { bucket: name(GOOGLE_BUCKET)? }, google(keys)?),
+        Some("s3.S3Storage") => (StoreLocation::S3 { bucket: name(S3_BUCKET)? }, s3(plug_in)?),
+        Some("gcs.GcsStorage") => (StoreLocation::Google { bucket: name(GOOGLE_BUCKET)? }, google(plug_in)?),
         Some("azure.AzureBlobStorage") => {
-            (StoreLocation::Azure { container: name(AZURE_CONTAINER)? }, azure(keys)?)
+            (StoreLocation::Azure { container: name(AZURE_CONTAINER)? }, azure(plug_in)?)
         }
         _ => {
             let remedy = "use the plug-in's FileSystemStorage, S3Storage, GcsStorage or AzureBlobStorage";
-            return Err(keys.rule(BACKEND, "names a Java class that cannot be loaded", remedy));
+            return Err(plug_in.violation(BACKEND, "names a Java class that cannot be loaded", remedy));
         }
     };
-    let prefix = keys.text(KEY_PREFIX).unwrap_or_default().to_owned();
+    let prefix = plug_in.text(KEY_PREFIX).unwrap_or_default().to_owned();
     if !is_prefix(&prefix) {
         let problem = "begins with a slash, or has an empty path segment, a control character, . or ..";
-        return Err(keys.rule(KEY_PREFIX, problem, "move the objects to a prefix such as kafka/"));
+        return Err(plug_in.violation(KEY_PREFIX, problem, "move the objects to a prefix such as kafka/"));
     }
-    Ok(StoreConfig { place, prefix, options, request_timeout_ms })
+    Ok(StoreConfig { location, prefix, options, request_timeout_ms })
 }
 
 /// Refuses the settings that Ottla can neither honor nor safely ignore.
-fn refuse_restrictions(keys: PlugIn<'_>) -> Result<(), RuleViolation> {
+fn refuse_restrictions(plug_in: PlugIn<'_>) -> Result<(), RuleViolation> {
     let disable_tiering = "turn tiering off for all topics while still on Kafka, then remove this setting";
-    if keys.flag(ENCRYPTION)? == Some(true) {
-        return Err(keys.rule(
+    if plug_in.flag(ENCRYPTION)? == Some(true) {
+        return Err(plug_in.violation(
             ENCRYPTION,
             "is true, but Ottla lacks the plug-in's encryption",
             disable_tiering,
         ));
     }
-    if keys.text(FORMAT).is_some_and(|format| !format.eq_ignore_ascii_case("kafka")) {
-        return Err(keys.rule(FORMAT, "is not kafka, the only format that Ottla reads", disable_tiering));
+    if plug_in.text(FORMAT).is_some_and(|format| !format.eq_ignore_ascii_case("kafka")) {
+        return Err(plug_in.violation(
+            FORMAT,
+            "is not kafka, the only format that Ottla reads",
+            disable_tiering,
+        ));
     }
-    if keys.flag(MASK)? == Some(true) {
-        return Err(keys.rule(
+    if plug_in.flag(MASK)? == Some(true) {
+        return Err(plug_in.violation(
             MASK,
             "is true, but Ottla logs object names without masking the prefix",
             "remove this setting",
         ));
     }
-    let names = keys.settings.iter().filter_map(|(name, _)| name.strip_prefix(keys.prefix));
-    for name in names.filter(|name| name.starts_with("storage.") && keys.text(name).is_some()) {
+    let names = plug_in.settings.iter().filter_map(|(name, _)| name.strip_prefix(plug_in.prefix));
+    for name in names.filter(|name| name.starts_with("storage.") && plug_in.text(name).is_some()) {
         let option = if name.starts_with("storage.proxy.") {
             "proxy_url"
         } else if name.split('.').any(|word| matches!(word, "sse" | "kms" | "encryption")) {
@@ -169,7 +173,7 @@ fn refuse_restrictions(keys: PlugIn<'_>) -> Result<(), RuleViolation> {
             continue;
         };
         let remedy = format!("replace it by the option {option} in ottla.remote.storage.options");
-        return Err(keys.rule(name, "is not supported", &remedy));
+        return Err(plug_in.violation(name, "is not supported", &remedy));
     }
     Ok(())
 }
@@ -178,39 +182,40 @@ fn option(name: &str, value: &str) -> (String, String) {
     (name.to_owned(), value.to_owned())
 }
 
-fn copy(keys: PlugIn<'_>, copied: PassThroughSettings) -> Options {
-    copied.iter().filter_map(|(key, name)| Some(option(name, keys.text(key)?))).collect()
+fn pass_through(plug_in: PlugIn<'_>, copied: PassThroughSettings) -> Options {
+    copied.iter().filter_map(|(key, name)| Some(option(name, plug_in.text(key)?))).collect()
 }
 
 /// Translates the plug-in's S3 settings to `object_store` options, and refuses the sources of credentials
 /// that Ottla does not support.
-fn s3(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
+fn s3(plug_in: PlugIn<'_>) -> Result<Options, RuleViolation> {
     let is_usual = |class: &str| {
         let short = class.strip_prefix("software.amazon.awssdk.auth.credentials.");
         let short = short.and_then(|short| short.strip_suffix("CredentialsProvider"));
         short.is_some_and(|short| USUAL_PROVIDERS.contains(&short))
     };
     let remedy = "remove it, and give credentials in the environment, by a role, or as access keys";
-    if keys.text(S3_PROVIDER).is_some_and(|class| !is_usual(class)) {
-        return Err(keys.rule(S3_PROVIDER, "names a Java class that cannot be loaded", remedy));
+    if plug_in.text(S3_PROVIDER).is_some_and(|class| !is_usual(class)) {
+        return Err(plug_in.violation(S3_PROVIDER, "names a Java class that cannot be loaded", remedy));
     }
-    if keys.text(S3_CREDENTIALS_FILE).is_some() {
-        return Err(keys.rule(S3_CREDENTIALS_FILE, "is not supported", remedy));
+    if plug_in.text(S3_CREDENTIALS_FILE).is_some() {
+        return Err(plug_in.violation(S3_CREDENTIALS_FILE, "is not supported", remedy));
     }
-    let mut options = copy(keys, S3);
-    let is_virtual = keys.flag(S3_PATH_STYLE)? == Some(false);
-    if let Some(endpoint) = keys.text(S3_ENDPOINT) {
+    let mut options = pass_through(plug_in, S3);
+    let is_virtual = plug_in.flag(S3_PATH_STYLE)? == Some(false);
+    if let Some(endpoint) = plug_in.text(S3_ENDPOINT) {
         // With virtual-hosted-style requests, `object_store` expects the bucket name in the endpoint.
-        let start = if is_virtual { format!("://{}.", keys.required(S3_BUCKET)?) } else { "://".to_owned() };
+        let start =
+            if is_virtual { format!("://{}.", plug_in.required(S3_BUCKET)?) } else { "://".to_owned() };
         options.push(option("endpoint", &endpoint.trim_end_matches('/').replacen("://", &start, 1)));
     }
     if is_virtual {
         options.push(option("virtual_hosted_style_request", "true"));
     }
-    if keys.flag(S3_CERTIFICATES)? == Some(false) {
+    if plug_in.flag(S3_CERTIFICATES)? == Some(false) {
         options.push(option("allow_invalid_certificates", "true"));
     }
-    if keys.flag(S3_CHECKSUMS)? == Some(true) {
+    if plug_in.flag(S3_CHECKSUMS)? == Some(true) {
         options.push(option("checksum_algorithm", "sha256"));
     }
     Ok(options)
@@ -218,10 +223,10 @@ fn s3(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
 
 /// Translates the plug-in's Google Cloud Storage settings to `object_store` options. Requests are unsigned if
 /// the default credentials are turned off and no others are given.
-fn google(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
-    let mut options = copy(keys, GOOGLE);
+fn google(plug_in: PlugIn<'_>) -> Result<Options, RuleViolation> {
+    let mut options = pass_through(plug_in, GOOGLE);
     let has_credentials = options.iter().any(|(name, _)| name != "base_url");
-    if keys.flag(GOOGLE_DEFAULT)? == Some(false) && !has_credentials {
+    if plug_in.flag(GOOGLE_DEFAULT)? == Some(false) && !has_credentials {
         options.push(option("skip_signature", "true"));
     }
     Ok(options)
@@ -229,15 +234,19 @@ fn google(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
 
 /// Translates the plug-in's Azure settings, including the parts of a connection string, to `object_store`
 /// options.
-fn azure(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
-    let mut options = copy(keys, AZURE);
-    let Some(connection) = keys.text(AZURE_CONNECTION) else { return Ok(options) };
+fn azure(plug_in: PlugIn<'_>) -> Result<Options, RuleViolation> {
+    let mut options = pass_through(plug_in, AZURE);
+    let Some(connection) = plug_in.text(AZURE_CONNECTION) else { return Ok(options) };
     let part = |wanted: &str| {
         let mut parts = connection.split(';').filter_map(|part| part.trim().split_once('='));
         parts.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value)
     };
     if part("AccountName").or_else(|| part("UseDevelopmentStorage")).is_none() {
-        return Err(keys.rule(AZURE_CONNECTION, "has no AccountName", "add ;AccountName= and the name"));
+        return Err(plug_in.violation(
+            AZURE_CONNECTION,
+            "has no AccountName",
+            "add ;AccountName= and the name",
+        ));
     }
     let copied = [
         ("AccountName", "account_name"),

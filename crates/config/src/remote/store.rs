@@ -3,7 +3,7 @@
 
 use super::{
     METADATA_CLASS, OPTIONS, PlugIn, REMOTE_STORAGE_SYSTEM_ENABLE, STORE_CLASS, URL, aiven, default_text,
-    non_blank, of_tiering_broker,
+    non_blank, report_if_tiering_broker,
     store_config::{StoreConfig, StoreLocation, is_prefix},
 };
 use crate::{
@@ -21,18 +21,18 @@ pub(super) fn read(from: &mut ConfigReader<'_>) -> Option<StoreConfig> {
     let timeout_ms = layers.number("ottla.remote.request.timeout.ms");
     // The URL is validated even if tiered storage is disabled, because DescribeConfigs would reveal a
     // password in it.
-    let named = non_blank(&layers.static_config, URL).map(|url| parse_url(url, timeout_ms));
-    let named = named.transpose().map_err(|rule| from.violations.push(rule)).ok()?;
+    let from_url = non_blank(&layers.static_config, URL).map(|url| parse_url(url, timeout_ms));
+    let from_url = from_url.transpose().map_err(|rule| from.violations.push(rule)).ok()?;
     if !layers.flag(REMOTE_STORAGE_SYSTEM_ENABLE) {
         return None;
     }
-    of_tiering_broker(from, choose(&layers.static_config, named, timeout_ms).map(Some))
+    report_if_tiering_broker(from, choose(&layers.static_config, from_url, timeout_ms).map(Some))
 }
 
-/// Combines the store from the URL (`named`) with the plug-in settings and the additional options.
+/// Combines the store from the URL (`from_url`) with the plug-in settings and the additional options.
 fn choose(
     settings: &Settings,
-    named: Option<StoreConfig>,
+    from_url: Option<StoreConfig>,
     timeout_ms: i64,
 ) -> Result<StoreConfig, RuleViolation> {
     if let Some(class) =
@@ -42,7 +42,7 @@ fn choose(
             "remove it if no topic is tiered: Ottla finds remote segments only in __remote_log_metadata";
         return Err(custom_class_violation(METADATA_CLASS, class, remedy.into()));
     }
-    let plugged = match non_blank(settings, STORE_CLASS) {
+    let from_plug_in = match non_blank(settings, STORE_CLASS) {
         None => None,
         Some(aiven::CLASS) => Some(aiven::store(PlugIn::of_store(settings), timeout_ms)?),
         Some(class) => {
@@ -54,9 +54,9 @@ fn choose(
             return Err(custom_class_violation(STORE_CLASS, class, remedy));
         }
     };
-    let mut store = match (named, plugged) {
-        (Some(named), Some(plugged)) if named.to_string() != plugged.to_string() => {
-            let problem = format!("The settings of the plug-in name another store, {plugged}");
+    let mut store = match (from_url, from_plug_in) {
+        (Some(from_url), Some(from_plug_in)) if from_url.to_string() != from_plug_in.to_string() => {
+            let problem = format!("The settings of the plug-in name another store, {from_plug_in}");
             return Err(RuleViolation::new(URL, problem, format!("remove {URL} or {STORE_CLASS}")));
         }
         (_, Some(store)) | (Some(store), None) => store,
@@ -94,7 +94,7 @@ fn parse_url(url: &str, request_timeout_ms: i64) -> Result<StoreConfig, RuleViol
     let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
     let path = path.trim_end_matches('/');
     let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };
-    let (place, prefix) = match scheme {
+    let (location, prefix) = match scheme {
         "file" if name.is_empty() && !path.is_empty() => {
             (StoreLocation::Directory(format!("/{path}").into()), String::new())
         }
@@ -111,7 +111,7 @@ fn parse_url(url: &str, request_timeout_ms: i64) -> Result<StoreConfig, RuleViol
     if !is_prefix(&prefix) {
         return Err(refuse("The URL's prefix has an empty path segment, a control character, . or .."));
     }
-    Ok(StoreConfig { place, prefix, options: Vec::new(), request_timeout_ms })
+    Ok(StoreConfig { location, prefix, options: Vec::new(), request_timeout_ms })
 }
 
 fn is_bucket_name(name: &str) -> bool {

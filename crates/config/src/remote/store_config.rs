@@ -28,7 +28,7 @@ pub enum StoreLocation {
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoreConfig {
     /// The bucket.
-    pub place: StoreLocation,
+    pub location: StoreLocation,
     /// Prefix of the names of this cluster's objects. It may be empty, and need not end with a slash.
     pub prefix: String,
     /// Names and values of settings of the `object_store` crate. Later ones win. `Debug` hides the values.
@@ -40,7 +40,7 @@ pub struct StoreConfig {
 impl fmt::Display for StoreConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = &self.prefix;
-        match &self.place {
+        match &self.location {
             StoreLocation::Directory(path) => {
                 write!(f, "file://{}/{prefix}", path.to_string_lossy().trim_end_matches('/'))
             }
@@ -55,7 +55,7 @@ impl fmt::Debug for StoreConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<&String> = self.options.iter().map(|(name, _)| name).collect();
         f.debug_struct("StoreConfig")
-            .field("place", &self.place)
+            .field("place", &self.location)
             .field("prefix", &self.prefix)
             .field("options", &names)
             .field("request_timeout_ms", &self.request_timeout_ms)

@@ -78,29 +78,29 @@ pub(crate) fn violations_in_defaults(layers: &Layers) -> Vec<RuleViolation> {
     }
 }
 
-/// Checks that local retention does not exceed total retention. `start` is the prefix of the setting names in
-/// the error message.
-fn check_local(retention: &Retention, start: &str) -> Result<(), String> {
+/// Checks that local retention does not exceed total retention. `prefix` is the prefix of the setting names
+/// in the error message.
+fn check_local(retention: &Retention, prefix: &str) -> Result<(), String> {
     let Retention { unit, total, local, .. } = *retention;
     let problem = if total >= 0 && local == -1 {
-        format!("Value must not be -1 as {start}retention.{unit} value is set as {total}.")
+        format!("Value must not be -1 as {prefix}retention.{unit} value is set as {total}.")
     } else if total >= 0 && local > total {
-        format!("Value must not be more than {start}retention.{unit} property value: {total}")
+        format!("Value must not be more than {prefix}retention.{unit} property value: {total}")
     } else {
         return Ok(());
     };
-    Err(format!("Invalid value {local} for configuration {start}local.retention.{unit}: {problem}"))
+    Err(format!("Invalid value {local} for configuration {prefix}local.retention.{unit}: {problem}"))
 }
 
 /// Checks that a segment is due for upload no later than local retention would delete it.
-fn check_lag(retention: &Retention, start: &str) -> Result<(), String> {
+fn check_lag(retention: &Retention, prefix: &str) -> Result<(), String> {
     let unit = retention.unit;
     let lag = retention.copy_lag;
     let local = retention.effective_local();
     if (0..lag).contains(&local) {
         return Err(format!(
-            "Invalid value {lag} for configuration {start}remote.copy.lag.{unit}: \
-             Value must not exceed {start}local.retention.{unit} (effective value: {local})"
+            "Invalid value {lag} for configuration {prefix}remote.copy.lag.{unit}: \
+             Value must not exceed {prefix}local.retention.{unit} (effective value: {local})"
         ));
     }
     Ok(())

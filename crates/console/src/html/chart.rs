@@ -17,7 +17,7 @@ const HEIGHT: f32 = 100.0;
 /// Shortest time axis, in seconds.
 const MIN_SECONDS: u32 = 300;
 /// Two points that are at least this many seconds apart are not connected.
-const GAP: u32 = 4 * SAMPLE_SECONDS;
+const MIN_GAP_SECONDS: u32 = 4 * SAMPLE_SECONDS;
 
 /// Values by their time in seconds since 1970.
 pub(crate) type Series = BTreeMap<u32, f32>;
@@ -42,7 +42,8 @@ impl Chart<'_> {
         let highest = values().map(|(_, value)| *value).fold(0.0, f32::max);
         let top = round_up(highest);
         let span = duration(i64::from(self.seconds()) * 1000);
-        let latest = self.times().last().map(|(time, _)| time).filter(|time| time + GAP > self.now);
+        let latest =
+            self.times().last().map(|(time, _)| time).filter(|time| time + MIN_GAP_SECONDS > self.now);
         let shade = self.shade();
         html! {
             figure.card.chart {
@@ -68,7 +69,7 @@ impl Chart<'_> {
                     span { (clock(self.start())) } span { (clock(self.start().midpoint(self.now))) } span { (clock(self.now)) " UTC" }
                 }
                 div.note.hint {
-                    @if self.times().any(|(_, is_whole)| !is_whole) { "Shaded: a broker's data is missing." }
+                    @if self.times().any(|(_, is_complete)| !is_complete) { "Shaded: a broker's data is missing." }
                     @else if !shade.is_empty() { "Shaded: no measurements." }
                 }
             }
@@ -91,7 +92,7 @@ impl Chart<'_> {
 
     /// Returns the part of the coverage that is on the axis.
     fn times(&self) -> impl Iterator<Item = (u32, bool)> {
-        self.coverage.range(self.start()..=self.now).map(|(time, is_whole)| (*time, *is_whole))
+        self.coverage.range(self.start()..=self.now).map(|(time, is_complete)| (*time, *is_complete))
     }
 
     /// Formats the value at `time`, as a lower bound if a broker's part of it is missing.
@@ -115,17 +116,17 @@ impl Chart<'_> {
 
     /// Draws either the complete or the incomplete values. The two kinds are never connected, because the
     /// step between them would look like a real change.
-    fn line(&self, points: &Series, top: f32, draws_whole: bool) -> String {
+    fn line(&self, points: &Series, top: f32, draws_complete: bool) -> String {
         let mut path = String::new();
         let mut last = None;
-        for (time, is_whole) in self.times() {
-            if is_whole != draws_whole {
+        for (time, is_complete) in self.times() {
+            if is_complete != draws_complete {
                 last = None;
             } else if let Some(value) = points.get(&time) {
                 let x = self.x(time);
                 let y = HEIGHT * (1.0 - value / top);
                 // A line of length zero is drawn as a dot.
-                let _ = match last.replace(time).is_some_and(|last| time - last < GAP) {
+                let _ = match last.replace(time).is_some_and(|last| time - last < MIN_GAP_SECONDS) {
                     true => write!(path, "L{x} {y:.0}"),
                     false => write!(path, "M{x} {y:.0}h0"),
                 };
@@ -137,10 +138,12 @@ impl Chart<'_> {
     /// Returns the path that shades the area between two complete samples if data is missing between them.
     fn shade(&self) -> String {
         let mut edges = BTreeSet::from([self.start(), self.now]);
-        edges.extend(self.times().filter(|(_, is_whole)| *is_whole).map(|(time, _)| time));
+        edges.extend(self.times().filter(|(_, is_complete)| *is_complete).map(|(time, _)| time));
         let mut path = String::new();
         for (from, to) in edges.iter().zip(edges.iter().skip(1)) {
-            if to - from >= GAP || self.coverage.range(from..=to).any(|(_, is_whole)| !is_whole) {
+            if to - from >= MIN_GAP_SECONDS
+                || self.coverage.range(from..=to).any(|(_, is_complete)| !is_complete)
+            {
                 let left = self.x(*from);
                 let _ = write!(path, "M{left} 0H{}V{HEIGHT}H{left}z", self.x(*to));
             }

@@ -51,7 +51,7 @@ impl ResponseBudget {
     }
 
     /// Returns the estimated memory of all responses, including the refused ones.
-    pub(crate) fn wanted(&self) -> usize {
+    pub(crate) fn needed_bytes(&self) -> usize {
         let admitted = *self.bytes.lock();
         admitted + *self.refused.borrow()
     }
@@ -97,7 +97,7 @@ mod tests {
             [true, false, true, true]
         );
         assert!(small.has_refused() && !large.has_refused());
-        assert_eq!([small.wanted(), large.wanted()], [1_200_000; 2]);
+        assert_eq!([small.needed_bytes(), large.needed_bytes()], [1_200_000; 2]);
         assert_eq!(all.load(Ordering::Relaxed), 600_000 + 200_000);
         drop((small, large));
         assert_eq!(all.load(Ordering::Relaxed), 0);

@@ -164,19 +164,19 @@ async fn describe(client: &Client) -> Result<Vec<Acl>> {
 }
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
-    let found = match request.shared.parts.authorizer {
+    let described = match request.shared.dependencies.authorizer {
         Some(_) => describe(request.client()).await.map_err(|error| error.text),
         None => Err(NO_AUTHORIZER.to_owned()),
     };
-    let mut acls = match found {
+    let mut acls = match described {
         Ok(acls) => acls,
         Err(why) => return Reply::page("ACLs", html! { (head(request, &html! {})) (html::empty(&why)) }),
     };
     let matches = html::matcher(request);
     acls.retain(|acl| matches(&acl.principal) || matches(&acl.name));
-    let (shown, pages) = html::paginate(request, acls.len());
+    let (page_range, pages) = html::paginate(request, acls.len());
     let rows = html! {
-        @for acl in &acls[shown] {
+        @for acl in &acls[page_range] {
             tr {
                 td.name { (acl.principal) }
                 td { (html::badge(if acl.allows { Tone::Good } else { Tone::Bad }, acl.permission())) }
@@ -221,13 +221,13 @@ fn fields(request: &Request, has_all: bool) -> Markup {
 
 /// Shows whether this node's authorizer would allow an operation, and which ACL or setting decides it.
 pub(crate) async fn check(request: &Request) -> Result<Reply> {
-    let verdict = match &request.shared.parts.authorizer {
+    let verdict = match &request.shared.dependencies.authorizer {
         None => html::empty(NO_AUTHORIZER),
         Some(_) if request.text("principal").is_empty() => html! {},
         Some(authorizer) => {
             // The result reveals as much as the ACLs themselves, so the user must be allowed to read them.
             describe(request.client()).await?;
-            let asked = Acl::from_request(request)?;
+            let query = Acl::from_request(request)?;
             let authorizer = authorizer.load();
             let host = request
                 .param_or("host", "127.0.0.1")
@@ -235,13 +235,13 @@ pub(crate) async fn check(request: &Request) -> Result<Reply> {
                 .parse()
                 .map_err(|_| PageError::invalid("Enter an IP address as the host."))?;
             let operation =
-                Operation::ALL.into_iter().find(|it| *it as i8 == asked.operation).unwrap_or(Operation::Read);
-            let (kind, name) = asked.principal.split_once(':').unwrap_or_default();
+                Operation::ALL.into_iter().find(|it| *it as i8 == query.operation).unwrap_or(Operation::Read);
+            let (kind, name) = query.principal.split_once(':').unwrap_or_default();
             let verdict = authorizer.decide(
                 &Principal::new(kind, name),
                 host,
                 operation,
-                Resource { kind: asked.kind, name: &asked.name },
+                Resource { kind: query.kind, name: &query.name },
             );
             let reason = match verdict.rule {
                 AuthorizationReason::SuperUser => "The setting super.users names this principal.".to_owned(),
@@ -253,7 +253,7 @@ pub(crate) async fn check(request: &Request) -> Result<Reply> {
                 AuthorizationReason::Acl(it) => {
                     let acl = Acl {
                         principal: it.principal.to_string(),
-                        kind: asked.kind,
+                        kind: query.kind,
                         name: it.resource_name.to_string(),
                         is_prefix: it.pattern_type == PREFIXED,
                         operation: it.operation,
@@ -272,7 +272,7 @@ pub(crate) async fn check(request: &Request) -> Result<Reply> {
         html! {
             (head(request, &html! {}))
             (verdict)
-            @if request.shared.parts.authorizer.is_some() {
+            @if request.shared.dependencies.authorizer.is_some() {
                 form.card.narrow action="/access/check" {
                     (fields(request, false))
                     (field("Host", "host", request.param_or("host", "127.0.0.1"), "The IP address of the client."))

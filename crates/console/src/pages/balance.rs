@@ -30,12 +30,12 @@ pub(crate) struct BalanceJob {
     /// The bytes copied so far, and the milliseconds that this has taken, excluding pauses.
     copied: (u64, i64),
     /// The time of the last progress update.
-    shown: Option<Millis>,
+    last_update: Option<Millis>,
     /// The reason why the moves are paused, if they are.
-    pause: Option<String>,
-    stops: bool,
+    pause_reason: Option<String>,
+    stop_requested: bool,
     /// The result, once the job has ended.
-    end: Option<(Tone, String)>,
+    outcome: Option<(Tone, String)>,
 }
 
 /// Records the progress of a balancer run in the [`BalanceJob`].
@@ -53,13 +53,13 @@ impl Operator for JobReporter {
     }
 
     fn pause(&mut self, reason: Option<String>) {
-        self.with(|job| job.pause = reason);
+        self.with(|job| job.pause_reason = reason);
     }
 
     fn show(&mut self, progress: &Progress, now: Millis) {
         self.with(|job| {
-            if let Some(before) = job.shown.replace(now)
-                && job.pause.is_none()
+            if let Some(before) = job.last_update.replace(now)
+                && job.pause_reason.is_none()
             {
                 job.copied.1 += now.since(before);
             }
@@ -68,8 +68,8 @@ impl Operator for JobReporter {
         });
     }
 
-    fn stops(&mut self) -> bool {
-        self.with(|job| job.stops)
+    fn should_stop(&mut self) -> bool {
+        self.with(|job| job.stop_requested)
     }
 
     async fn wait(&mut self, time: Duration) {
@@ -82,13 +82,13 @@ pub(crate) fn progress(request: &Request) -> Markup {
     let job = request.shared.job.lock();
     let Some(job) = job.as_ref() else { return html! {} };
     let program = request.command("cluster", &[]);
-    if let Some((tone, text)) = &job.end {
+    if let Some((tone, text)) = &job.outcome {
         // Only the owner sees the result, because an error may name a topic that other users may not see.
         return html! { @if job.owner == request.user { (html::alert(*tone, &html! { (with_program(text, &program)) })) } };
     }
     let Progress { finished, moves_left, bytes_left, .. } = &job.progress;
     let (copied, took_ms) = job.copied;
-    let share = if copied + bytes_left > 0 {
+    let fraction = if copied + bytes_left > 0 {
         copied as f64 / (copied + bytes_left) as f64
     } else {
         *finished as f64 / (finished + moves_left) as f64
@@ -96,14 +96,14 @@ pub(crate) fn progress(request: &Request) -> Markup {
     html! {
         section.card.job {
             h2 { (job.title) }
-            (html::bar(share, "Progress of the moves"))
+            (html::bar(fraction, "Progress of the moves"))
             p {
                 (number(finished)) " of " (count(finished + moves_left, "move")) " done, " (size(*bytes_left)) " left"
                 @if copied > 0 && *bytes_left > 0 { ", about " (html::duration((*bytes_left as f64 / copied as f64 * took_ms as f64) as i64)) }
-                "." @if job.stops { " Stopping." }
+                "." @if job.stop_requested { " Stopping." }
             }
             @if job.owner == request.user {
-                @if let Some(reason) = &job.pause { p { (html::badge(Tone::Warn, "paused")) " " (with_program(html::sentence(reason), &program)) } }
+                @if let Some(reason) = &job.pause_reason { p { (html::badge(Tone::Warn, "paused")) " " (with_program(html::sentence(reason), &program)) } }
                 div.actions { (html::action(request, "Stop the moves", "/brokers/stop-moves")) }
             }
         }
@@ -123,16 +123,16 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
         only_leaving: drained.is_some(),
         ..Goals::default()
     };
-    let image = request.shared.parts.image.get();
+    let image = request.shared.dependencies.image.get();
     let is_large = image.topics.iter().flat_map(|topic| topic.iter()).nth(MANY_PARTITIONS).is_some();
-    let is_late = is_large && !request.is_post && request.param("plan").is_none();
+    let defers_plan = is_large && !request.is_post && request.param("plan").is_none();
     let (planned, obstacle) =
-        if is_late { Default::default() } else { make_plan(request, &mut goals).await? };
+        if defers_plan { Default::default() } else { make_plan(request, &mut goals).await? };
     let id = drained.map(|id| id.to_string());
     let title = id.as_ref().map_or("Balance the cluster".into(), |id| format!("Drain broker {id}"));
-    let mut job = id.as_ref().map_or(vec!["balance"], |id| vec!["drain", id]);
+    let mut subcommand = id.as_ref().map_or(vec!["balance"], |id| vec!["drain", id]);
     goals.keeps_racks = !(request.is_post && request.is_checked("fewer_racks"));
-    job.extend((!goals.keeps_racks).then_some("--allow-fewer-racks"));
+    subcommand.extend((!goals.keeps_racks).then_some("--allow-fewer-racks"));
     let change = Change {
         title: title.clone(),
         action: "Start the moves",
@@ -142,18 +142,20 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
             (html::field("Disk limit", "limit", limit, "Highest use of a disk, in percent."))
             // A crafted link must not be able to give this consent, so only a submitted form can check the
             // box.
-            @if is_late || planned.fewer_racks.is_some() {
+            @if defers_plan || planned.fewer_racks.is_some() {
                 label.check { input type="checkbox" name="fewer_racks" checked[!goals.keeps_racks]; "Allow fewer racks" }
             }
             input type="hidden" name="fewer_racks" value="";
         },
         preview: html! {
-            @if is_late { p #late role="status" { "The cluster is large, so " a href=(request.url_with(&[("plan", "now")])) { "the plan" } " takes a moment." } }
+            @if defers_plan { p #late role="status" { "The cluster is large, so " a href=(request.url_with(&[("plan", "now")])) { "the plan" } " takes a moment." } }
             @else if let Some(why) = &obstacle { (html::alert(Tone::Bad, &html! { (why) })) }
             @else { (preview(&planned, &request.command("cluster", &[]))) }
         },
-        command: request
-            .command("cluster", &[&job[..], &["--throttle", throttle, "--disk-limit", limit]].concat()),
+        command: request.command(
+            "cluster",
+            &[&subcommand[..], &["--throttle", throttle, "--disk-limit", limit]].concat(),
+        ),
         confirm: id.clone(),
         success_message: format!("Started {}: {}.", count(planned.moves.len(), "move"), title.to_lowercase()),
         back: "/brokers".into(),
@@ -218,7 +220,7 @@ fn preview(plan: &Plan, program: &str) -> Markup {
 /// Runs the plan on a thread of its own, as the user of this request. Fails if another job is still running.
 fn spawn(request: &Request, title: String, goals: Goals, limits: MoveLimits, plan: Plan) -> Result<()> {
     let mut job = request.shared.job.lock();
-    if job.as_ref().is_some_and(|job| job.end.is_none()) {
+    if job.as_ref().is_some_and(|job| job.outcome.is_none()) {
         return Err(PageError::busy("Other moves are running. Wait until they finish, or stop them."));
     }
     let progress = Progress { moves_left: plan.moves.len(), bytes_left: plan.bytes(), ..Progress::default() };
@@ -227,9 +229,9 @@ fn spawn(request: &Request, title: String, goals: Goals, limits: MoveLimits, pla
     let client = request.new_client(CALL_TIMEOUT);
     let drained = goals.leaving.first().copied();
     tokio::task::spawn_blocking(move || {
-        let mut onlooker = JobReporter(shared.clone());
-        let watch = ClusterWatcher::new(&client, &*shared.parts.clock);
-        let Some(outcome) = shared.run(PlanRun::new(watch, goals, limits, &mut onlooker).carry_out(&plan))
+        let mut reporter = JobReporter(shared.clone());
+        let watch = ClusterWatcher::new(&client, &*shared.dependencies.clock);
+        let Some(outcome) = shared.run(PlanRun::new(watch, goals, limits, &mut reporter).carry_out(&plan))
         else {
             return;
         };
@@ -254,7 +256,7 @@ fn spawn(request: &Request, title: String, goals: Goals, limits: MoveLimits, pla
                 format!("The job is not complete. {}{cordon}", html::sentence(&error.to_string())),
             ),
         };
-        onlooker.with(|job| job.end = Some(end));
+        reporter.with(|job| job.outcome = Some(end));
     });
     Ok(())
 }
@@ -273,8 +275,8 @@ pub(crate) async fn stop(request: &Request) -> Result<Reply> {
     change
         .show_or_apply(request, async {
             let mut job = request.shared.job.lock();
-            let own = job.as_mut().filter(|job| job.end.is_none() && job.owner == request.user);
-            own.map(|job| job.stops = true)
+            let own = job.as_mut().filter(|job| job.outcome.is_none() && job.owner == request.user);
+            own.map(|job| job.stop_requested = true)
                 .ok_or_else(|| PageError::invalid("You have no running moves on this node."))
         })
         .await

@@ -74,7 +74,7 @@ fn brokers(request: &Request, nodes: &[Node], snapshot: &ClusterSnapshot) -> Mar
         @for node in nodes {
             @let id = node.id.to_string();
             @let load = loads.get(&node.id).copied().unwrap_or_default();
-            @let answers = snapshot.reports.contains_key(&node.id);
+            @let has_report = snapshot.reports.contains_key(&node.id);
             @let state = BrokerState::of(snapshot, node.id);
             @let replicas = snapshot.replicas_on(node.id);
             tr {
@@ -87,7 +87,7 @@ fn brokers(request: &Request, nodes: &[Node], snapshot: &ClusterSnapshot) -> Mar
                 // report, and their percentages need the reports of all brokers.
                 @for (at, (value, show)) in columns.iter().enumerate() {
                     td.n {
-                        @if (at < 2 || answers) && replicas.is_some() {
+                        @if (at < 2 || has_report) && replicas.is_some() {
                             @let total: u64 = loads.values().map(value).sum();
                             (show(value(&load)))
                             @if value(&load) > 0 && nodes.len() > 1 && (at < 2 || snapshot.reports.len() == nodes.len()) {
@@ -97,7 +97,7 @@ fn brokers(request: &Request, nodes: &[Node], snapshot: &ClusterSnapshot) -> Mar
                     }
                 }
                 td.tight {
-                    @if answers { a href=(html::url("/brokers/configs", &[("broker", &id)])) aria-label={ "Settings of broker " (id) } { "Settings" } " " }
+                    @if has_report { a href=(html::url("/brokers/configs", &[("broker", &id)])) aria-label={ "Settings of broker " (id) } { "Settings" } " " }
                     @if request.may_change() && state == BrokerState::Down && replicas == Some(0) {
                         a href=(html::url("/brokers/unregister", &[("broker", &id)])) aria-label={ "Unregister broker " (id) } { "Unregister" }
                     } @else if request.may_change() { a href=(html::url("/brokers/balance", &[("drain", &id)])) aria-label={ "Drain broker " (id) } { "Drain" } }

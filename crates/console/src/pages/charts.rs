@@ -66,19 +66,19 @@ pub(super) fn of_cluster(request: &Request, reports: &BrokerResponses<Report>) -
 pub(super) fn of_group(
     request: &Request,
     reports: &BrokerResponses<Report>,
-    is_queue: bool,
+    is_share_group: bool,
     lag: Option<i64>,
 ) -> Markup {
     let now = seconds(request);
     let mut lags = Series::new();
     for (time, part) in reports.all().flat_map(|report| &report.lag_history) {
-        let known = lags.entry(*time).or_default();
+        let lag_at_time = lags.entry(*time).or_default();
         // For a share group, each leader reports a part of the lag, so the parts are added up. For other
         // groups, the coordinator reports all of it.
-        *known = if is_queue { *known + part } else { known.max(*part) };
+        *lag_at_time = if is_share_group { *lag_at_time + part } else { lag_at_time.max(*part) };
     }
-    let mut coverage = match is_queue {
-        true => coverage_of_queue(reports, &lags, now),
+    let mut coverage = match is_share_group {
+        true => coverage_of_share_group(reports, &lags, now),
         false => lags.keys().map(|time| (*time, true)).collect_tree(),
     };
     coverage.extend(reports.all().flat_map(|report| &report.lag_gaps).map(|time| (*time, false)));
@@ -91,7 +91,7 @@ pub(super) fn of_group(
 
 /// Returns for each time in `lags` whether the share group's lag is complete, which it is if every broker
 /// that was running then still has its history.
-fn coverage_of_queue(reports: &BrokerResponses<Report>, lags: &Series, now: u32) -> Coverage {
+fn coverage_of_share_group(reports: &BrokerResponses<Report>, lags: &Series, now: u32) -> Coverage {
     let mut history = History::default();
     for (broker, report) in &reports.by_node {
         history.add(*broker, &report.samples, now);

@@ -37,38 +37,38 @@ struct ConfigResource<'a> {
 
 pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
-    let owner = ConfigResource {
+    let target = ConfigResource {
         resource: Resource::new(ConfigScope::Topic, name),
         scope: Scope::Topic,
         noun: "topic",
         // Kafka's DYNAMIC_TOPIC_CONFIG.
         source: 1,
     };
-    show(request, &owner, topics::head(request, name)).await
+    show(request, &target, topics::heading_and_tabs(request, name)).await
 }
 
 pub(crate) async fn of_group(request: &Request) -> Result<Reply> {
     let id = request.text("group");
-    let owner = ConfigResource {
+    let target = ConfigResource {
         resource: Resource::new(ConfigScope::Group, id),
         scope: Scope::Group,
         noun: "group",
         // Kafka's DYNAMIC_GROUP_CONFIG.
         source: 8,
     };
-    show(request, &owner, group::head(request, id)).await
+    show(request, &target, group::head(request, id)).await
 }
 
 pub(crate) async fn of_broker(request: &Request) -> Result<Reply> {
     let id = request.required::<i32>("broker")?.to_string();
     let head = html::heading(&format!("Settings of broker {id}"), &html! {});
-    let owner = ConfigResource {
+    let target = ConfigResource {
         resource: Resource::new(ConfigScope::Broker, id),
         scope: Scope::Broker,
         noun: "broker",
         source: ONE_BROKER,
     };
-    show(request, &owner, head).await
+    show(request, &target, head).await
 }
 
 impl ConfigResource<'_> {
@@ -89,47 +89,47 @@ impl ConfigResource<'_> {
 
 /// Lists the settings of a resource, with those set on the resource itself first and the defaults last. With
 /// the parameter `key`, it shows the form for that setting instead.
-async fn show(request: &Request, owner: &ConfigResource<'_>, head: Markup) -> Result<Reply> {
+async fn show(request: &Request, target: &ConfigResource<'_>, head: Markup) -> Result<Reply> {
     // `true` also requests the synonyms, from which `inherited` takes the value that applies after a removal.
-    let config = request.client().configs(std::slice::from_ref(&owner.resource), true).await?.pop();
+    let config = request.client().configs(std::slice::from_ref(&target.resource), true).await?.pop();
     let mut entries = config.unwrap_or_default().0;
-    add_own_keys(&mut entries, owner.scope);
+    add_ottla_keys(&mut entries, target.scope);
     if let Some(key) = request.param("key") {
         let entry = entries.iter().find(|entry| entry.name.as_str() == key);
         return change(
             request,
-            owner,
+            target,
             entry.ok_or_else(|| PageError::missing("There is no such key. Choose one from the list."))?,
         )
         .await;
     }
     let matches = html::matcher(request);
-    entries.retain(|entry| matches(&entry.name) || owner.key(entry).is_some_and(|key| matches(key.doc)));
+    entries.retain(|entry| matches(&entry.name) || target.key(entry).is_some_and(|key| matches(key.doc)));
     entries.shared_sort_by_key(|entry| {
-        (entry.config_source != owner.source, entry.config_source == DEFAULT, entry.name.to_string())
+        (entry.config_source != target.source, entry.config_source == DEFAULT, entry.name.to_string())
     });
     let (shown, pages) = html::paginate(request, entries.len());
     let rows = html! {
         @for entry in &entries[shown] {
             tr {
-                td.fill { code { (entry.name.as_str()) } div.hint { (owner.key(entry).map_or("", |key| key.doc)) } }
+                td.fill { code { (entry.name.as_str()) } div.hint { (target.key(entry).map_or("", |key| key.doc)) } }
                 td.who {
                     @let value = html! { code { (entry.value.as_deref().unwrap_or_default()) } };
                     @if entry.is_sensitive { span.hint { "hidden" } }
                     @else if let Some(shown) = with_unit(entry) { (shown) div.hint { (value) } }
                     @else { (value) }
                 }
-                td { div { (source(entry, owner)) } @if request.may_change() && !entry.read_only {
-                    a href=(owner.url(request, Some(&entry.name))) aria-label={ "Change " (entry.name.as_str()) } { "Change" }
+                td { div { (source(entry, target)) } @if request.may_change() && !entry.read_only {
+                    a href=(target.url(request, Some(&entry.name))) aria-label={ "Change " (entry.name.as_str()) } { "Change" }
                 } }
             }
         }
     };
     Reply::page(
-        format!("Settings of {} {}", owner.noun, owner.resource.name),
+        format!("Settings of {} {}", target.noun, target.resource.name),
         html! {
             (head)
-            (html::filter(request, "Name or description", &[owner.noun], &html! {}))
+            (html::filter(request, "Name or description", &[target.noun], &html! {}))
             @if entries.is_empty() { (html::empty("No key matches the search.")) }
             @else { (html::table("Settings", &["Key", "Value", "Source"], &rows)) (pages) }
         },
@@ -137,7 +137,7 @@ async fn show(request: &Request, owner: &ConfigResource<'_>, head: Markup) -> Re
 }
 
 /// Adds the settings that Kafka does not have, because DescribeConfigs only returns them once they are set.
-fn add_own_keys(entries: &mut Vec<Entry>, scope: Scope) {
+fn add_ottla_keys(entries: &mut Vec<Entry>, scope: Scope) {
     for key in table::of(scope).filter(|key| key.is_missing_in_kafka() && key.is_dynamic()) {
         if entries.iter().all(|entry| entry.name.as_str() != key.name) {
             let entry = Entry::default().with_name(text(key.name)).with_config_source(DEFAULT);
@@ -148,9 +148,9 @@ fn add_own_keys(entries: &mut Vec<Entry>, scope: Scope) {
     }
 }
 
-fn source(entry: &Entry, owner: &ConfigResource<'_>) -> Markup {
+fn source(entry: &Entry, target: &ConfigResource<'_>) -> Markup {
     match entry.config_source {
-        own if own == owner.source => html::badge(Tone::Good, "set here"),
+        own if own == target.source => html::badge(Tone::Good, "set here"),
         ONE_BROKER => html::badge(Tone::Plain, "broker"),
         ALL_BROKERS => html::badge(Tone::Plain, "all brokers"),
         // Kafka's STATIC_BROKER_CONFIG.
@@ -161,39 +161,39 @@ fn source(entry: &Entry, owner: &ConfigResource<'_>) -> Markup {
 
 /// Sets or removes one setting. The user must only confirm the change if it has a [`harm::Harm`], which is an
 /// effect that can lose records or break their order.
-async fn change(request: &Request, owner: &ConfigResource<'_>, entry: &Entry) -> Result<Reply> {
+async fn change(request: &Request, target: &ConfigResource<'_>, entry: &Entry) -> Result<Reply> {
     let name = entry.name.as_str();
     let typed = java_trim(request.param("value").or(entry.value.as_deref()).unwrap_or_default().trim());
     let removes = request.is_checked("remove");
     let value = if removes { Ok(None) } else { units::plain(name, typed).map(Some) };
-    let for_all = owner.scope == Scope::Broker && request.is_checked("all");
-    let resource = if for_all { Resource::new(ConfigScope::Broker, "") } else { owner.resource.clone() };
+    let for_all = target.scope == Scope::Broker && request.is_checked("all");
+    let resource = if for_all { Resource::new(ConfigScope::Broker, "") } else { target.resource.clone() };
     let subject =
-        if for_all { "all brokers".to_owned() } else { format!("{} {}", owner.noun, resource.name) };
-    let source = if for_all { ALL_BROKERS } else { owner.source };
+        if for_all { "all brokers".to_owned() } else { format!("{} {}", target.noun, resource.name) };
+    let source = if for_all { ALL_BROKERS } else { target.source };
     let new = value.clone().map(|value| value.unwrap_or_else(|| inherited(entry, source)));
     let key = topic_key(name);
     let old = present_values(request, entry, for_all).await;
     let harms = new.iter().flat_map(|new| old.iter().map(|old| harm::of(key, old.as_deref(), new)));
     // If the brokers have different current values, show the case with the most harmful effects.
     let harms = harms.max_by_key(Vec::len).unwrap_or_default();
-    let confirm = if owner.scope == Scope::Broker { name } else { &resource.name };
-    let shown = if entry.is_sensitive { "SECRET" } else { new.as_deref().unwrap_or("VALUE") };
+    let confirm = if target.scope == Scope::Broker { name } else { &resource.name };
+    let displayed_value = if entry.is_sensitive { "SECRET" } else { new.as_deref().unwrap_or("VALUE") };
     let change = Change {
-        title: format!("Change {name} of {} {}", owner.noun, owner.resource.name),
+        title: format!("Change {name} of {} {}", target.noun, target.resource.name),
         action: "Save",
-        fields: fields(request, owner, entry, typed),
+        fields: fields(request, target, entry, typed),
         preview: html! {
             @if let Err(error) = &new { p.hint { (error.text) } }
-            @else if let Some(new) = units::with_unit(name, shown) { p { "New value: " strong { (new) } } }
+            @else if let Some(new) = units::with_unit(name, displayed_value) { p { "New value: " strong { (new) } } }
             @if old.contains(&None) && !harms.is_empty() { p { "The current value of a broker is unknown. The change may have this effect:" } }
             @if needs_preview(request, confirm) { (preview::describe(request, &resource, key, &harms).await) }
         },
-        command: command(request, owner, for_all, name, (!removes).then_some(shown)),
+        command: command(request, target, for_all, name, (!removes).then_some(displayed_value)),
         confirm: Some(confirm.into()),
         is_harmless: harms.is_empty(),
         success_message: format!("{} {name} of {subject}.", if removes { "Removed" } else { "Set" }),
-        back: owner.url(request, None),
+        back: target.url(request, None),
         ..Change::default()
     };
     let alter = async { Ok(request.client().alter_configs(&resource, &[(name.to_owned(), value?)]).await?) };
@@ -210,14 +210,14 @@ async fn present_values(request: &Request, entry: &Entry, for_all: bool) -> Vec<
         return vec![Some(value(entry))];
     }
     let Ok(cluster) = request.client().cluster_with_fenced().await else { return vec![None] };
-    let asked = cluster.nodes.iter().map(async |node| {
+    let lookups = cluster.nodes.iter().map(async |node| {
         let broker = (!node.fenced).then(|| Resource::new(ConfigScope::Broker, node.id.to_string()))?;
         let configs = request.client().describe_configs(&[broker], Some(&[&entry.name]), true).await;
         let mut entries = configs.ok()?.pop()?.ok()?.0;
-        add_own_keys(&mut entries, Scope::Broker);
+        add_ottla_keys(&mut entries, Scope::Broker);
         entries.iter().find(|it| it.name == entry.name).map(value)
     });
-    join_all(asked).await
+    join_all(lookups).await
 }
 
 /// If `name` is a broker setting that provides the default of a topic setting, returns that topic setting.
@@ -241,15 +241,15 @@ fn inherited(entry: &Entry, source: i8) -> String {
     }
 }
 
-fn fields(request: &Request, owner: &ConfigResource<'_>, entry: &Entry, value: &str) -> Markup {
-    let key = owner.key(entry);
+fn fields(request: &Request, target: &ConfigResource<'_>, entry: &Entry, value: &str) -> Markup {
+    let key = target.key(entry);
     html! {
         @if let Some(key) = key { p { (key.doc) } }
         @if let Some(now) = with_unit(entry) { p { "Current value: " strong { (now) } } }
         @if entry.is_sensitive { label.field { span { "Value" } input type="password" name="value" autocomplete="off"; } }
         @else { (html::field("Value", "value", value, &key.map(help).unwrap_or_default())) }
         (html::check_box(request, "Remove the value, and use the default", "remove"))
-        @if owner.scope == Scope::Broker && key.is_some_and(|key| key.update == UpdateMode::ClusterWide) {
+        @if target.scope == Scope::Broker && key.is_some_and(|key| key.update == UpdateMode::ClusterWide) {
             (html::check_box(request, "For all brokers", "all"))
         }
     }
@@ -262,7 +262,7 @@ fn with_unit(entry: &Entry) -> Option<String> {
 /// Returns the command that sets a value, or removes it.
 fn command(
     request: &Request,
-    owner: &ConfigResource<'_>,
+    target: &ConfigResource<'_>,
     for_all: bool,
     name: &str,
     value: Option<&str>,
@@ -274,8 +274,9 @@ fn command(
         }
         Some(value) => ("--add-config", format!("{name}={value}")),
     };
-    let option = format!("--{}", owner.noun);
-    let whose = if for_all { vec!["--broker-defaults"] } else { vec![&option, owner.resource.name.as_str()] };
+    let option = format!("--{}", target.noun);
+    let whose =
+        if for_all { vec!["--broker-defaults"] } else { vec![&option, target.resource.name.as_str()] };
     request.command("kafka-configs", &[&["--alter"], &whose[..], &[action, &setting]].concat())
 }
 

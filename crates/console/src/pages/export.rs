@@ -6,7 +6,7 @@ use base64::{display::Base64Display, prelude::BASE64_STANDARD};
 use ottla_records::RecordView;
 use serde_json::json;
 
-use super::records::{choose, readers, selection, write_cursor};
+use super::records::{readers, select_offsets, select_partitions, write_cursor};
 use crate::{
     records::{
         DecodedRecord, Decoder, KeyOrValue, MAX_WINDOW_BYTES, RecordFilter, ScannedRecord,
@@ -28,30 +28,30 @@ pub(crate) fn file_limit(record_limit: usize) -> usize {
 /// remain, the last line links to the next file. The name of a file that may lack records ends in
 /// `-incomplete`.
 pub(crate) async fn file(request: &Request) -> Result<Reply> {
-    let wanted = RecordFilter::of(request)?;
+    let filter = RecordFilter::of(request)?;
     let decoder = Decoder::of(request);
-    let chosen = choose(request, decoder.as_ref()).await?;
-    if let Some(partition) = chosen.unreachable().next() {
+    let partitions = select_partitions(request, decoder.as_ref()).await?;
+    if let Some(partition) = partitions.unreachable().next() {
         let text = format!("No leader answers for partition {partition}. Export another one, or try again.");
         return Err(PageError::busy(text));
     }
-    let clock = &request.shared.parts.clock;
+    let clock = &request.shared.dependencies.clock;
     let end = clock.ticks().plus(EXPORT_MS);
     let has_time =
         || clock.ticks() < end && !decoder.as_ref().is_some_and(|it| it.registry.is_short_of_time());
     let mut file = File::new(file_limit(request.shared.memory.record_limit));
     let mut left = Vec::new();
     // `false` reads forward, from the oldest record.
-    for reader in readers(&chosen, selection(request, &chosen).await?, false) {
+    for reader in readers(&partitions, select_offsets(request, &partitions).await?, false) {
         let partition = reader.source.partition;
-        let mut offsets = reader.left();
+        let mut offsets = reader.remaining_offsets();
         while !offsets.is_empty() && !file.is_full && has_time() {
             let mut bytes = 0;
             let mut add = |item: &ScannedRecord<'_>| {
-                let texts = DecodedRecord::of(decoder.as_ref(), item.record);
-                bytes += item.bytes + texts.bytes;
-                if item.record.is_none_or(|record| wanted.matches(&record, &texts)) {
-                    file.add(partition, item, &texts);
+                let decoded = DecodedRecord::of(decoder.as_ref(), item.record);
+                bytes += item.bytes + decoded.bytes;
+                if item.record.is_none_or(|record| filter.matches(&record, &decoded)) {
+                    file.add(partition, item, &decoded);
                 }
                 !file.is_full && bytes < MAX_WINDOW_BYTES
             };
@@ -62,10 +62,11 @@ pub(crate) async fn file(request: &Request) -> Result<Reply> {
         left.extend((!offsets.is_empty()).then_some((partition, offsets)));
     }
     // A search may have missed a record that could not be decoded.
-    let may_miss = !wanted.is_all() && decoder.as_ref().is_some_and(|it| !it.faults().is_empty());
-    let is_whole = left.is_empty() && !file.omits && !may_miss;
+    let may_miss =
+        !filter.matches_everything() && decoder.as_ref().is_some_and(|it| !it.decode_errors().is_empty());
+    let is_complete = left.is_empty() && !file.has_omissions && !may_miss;
     let mut bytes = file.finish();
-    let name = format!("{}{}.jsonl", request.text("topic"), if is_whole { "" } else { "-incomplete" });
+    let name = format!("{}{}.jsonl", request.text("topic"), if is_complete { "" } else { "-incomplete" });
     if !left.is_empty() {
         let next = request.url_with(&[("cursor", &write_cursor(left.into_iter()))]);
         let line = format!("{}\n", json!({ "next": format!("{}{next}", request.shared.prefix) }));
@@ -81,24 +82,24 @@ struct File {
     /// True if the last record did not fit and must go into the next file.
     is_full: bool,
     /// True if the contents of a record were omitted because it is too large.
-    omits: bool,
+    has_omissions: bool,
 }
 
 impl File {
     fn new(limit: usize) -> Self {
-        Self { out: Cursor::new(vec![0; limit].into()), is_full: false, omits: false }
+        Self { out: Cursor::new(vec![0; limit].into()), is_full: false, has_omissions: false }
     }
 
     /// Appends a record's line, or marks the file as full if it does not fit. A record that does not even fit
     /// into an empty file is written without its contents, so that the export can continue after it.
-    fn add(&mut self, partition: i32, item: &ScannedRecord<'_>, texts: &DecodedRecord) {
+    fn add(&mut self, partition: i32, item: &ScannedRecord<'_>, decoded: &DecodedRecord) {
         let start = self.out.position();
-        self.omits |= item.record.is_none();
-        if line(&mut self.out, partition, item, texts).is_err() {
+        self.has_omissions |= item.record.is_none();
+        if line(&mut self.out, partition, item, decoded).is_err() {
             self.out.set_position(start);
-            self.omits |= start == 0;
+            self.has_omissions |= start == 0;
             self.is_full = start > 0
-                || line(&mut self.out, partition, &ScannedRecord { record: None, ..*item }, texts).is_err();
+                || line(&mut self.out, partition, &ScannedRecord { record: None, ..*item }, decoded).is_err();
         }
     }
 
@@ -114,7 +115,7 @@ fn line(
     out: &mut dyn Write,
     partition: i32,
     item: &ScannedRecord<'_>,
-    texts: &DecodedRecord,
+    decoded: &DecodedRecord,
 ) -> io::Result<()> {
     write!(out, r#"{{"partition":{partition},"offset":{},"timestamp":{},"#, item.offset, item.timestamp)?;
     match item.outcome {
@@ -126,7 +127,7 @@ fn line(
         return writeln!(out, r#""omitted":"too large"}}"#);
     };
     pair(out, key, value)?;
-    for (part, json) in KeyOrValue::BOTH.iter().zip(&texts.json) {
+    for (part, json) in KeyOrValue::BOTH.iter().zip(&decoded.json) {
         json.iter().try_for_each(|json| write!(out, r#","{}_decoded":{json}"#, part.name()))?;
     }
     write!(out, r#","headers":["#)?;

@@ -22,14 +22,14 @@ pub(crate) fn badge(finding: &Finding) -> Markup {
     html::badge(tone(finding.severity), finding.kind)
 }
 
-/// Returns an alert box for each finding. `reader` is the group, if any, for which linked records offer a
-/// skip button.
-pub(crate) fn all(request: &Request, findings: &[Finding], reader: Option<&str>) -> Markup {
+/// Returns an alert box for each finding. `skipping_group` is the group, if any, for which linked records
+/// offer a skip button.
+pub(crate) fn all(request: &Request, findings: &[Finding], skipping_group: Option<&str>) -> Markup {
     html! {
         @for finding in findings {
             (html::alert(tone(finding.severity), &html! {
                 strong { (finding.evidence) } " " (finding.remedy)
-                @if let Some((text, url)) = finding.step.as_ref().and_then(|step| link(request, step, reader)) {
+                @if let Some((text, url)) = finding.action.as_ref().and_then(|action| link(request, action, skipping_group)) {
                     " " a href=(url) { (text) }
                 }
             }))
@@ -44,18 +44,22 @@ pub(crate) fn of_group(group: &GroupDiagnosis) -> Markup {
     html::alert(tone(*severity), &text)
 }
 
-/// Returns the URL of a record's page. If `reader` names a group, that page offers to let the group skip the
-/// record.
-pub(crate) fn record_url(topic: &str, partition: i32, offset: i64, reader: Option<&str>) -> String {
-    let group = reader.map(|id| html::url("", &[("group", id)]).replacen('?', "&", 1));
+/// Returns the URL of a record's page. If `skipping_group` names a group, that page offers to let the group
+/// skip the record.
+pub(crate) fn record_url(topic: &str, partition: i32, offset: i64, skipping_group: Option<&str>) -> String {
+    let group = skipping_group.map(|id| html::url("", &[("group", id)]).replacen('?', "&", 1));
     html::record_url(topic, partition, offset) + &group.unwrap_or_default()
 }
 
 /// Returns the text and the URL of the link for a suggested action. A read-only console has no links to
 /// changes.
-fn link(request: &Request, step: &SuggestedAction, reader: Option<&str>) -> Option<(&'static str, String)> {
+fn link(
+    request: &Request,
+    action: &SuggestedAction,
+    skipping_group: Option<&str>,
+) -> Option<(&'static str, String)> {
     let change = |text, url| request.may_change().then_some((text, url));
-    match step {
+    match action {
         SuggestedAction::Drain(id) => change("Drain it", format!("/brokers/balance?drain={id}")),
         SuggestedAction::Unregister(id) => {
             change("Unregister it", format!("/brokers/unregister?broker={id}"))
@@ -69,7 +73,7 @@ fn link(request: &Request, step: &SuggestedAction, reader: Option<&str>) -> Opti
         }
         SuggestedAction::Transactions => Some(("Show the transactions", "/transactions".into())),
         SuggestedAction::Record(at, offset) => {
-            Some(("Show the waiting record", record_url(&at.topic, at.partition, *offset, reader)))
+            Some(("Show the waiting record", record_url(&at.topic, at.partition, *offset, skipping_group)))
         }
     }
 }

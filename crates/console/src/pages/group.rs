@@ -27,43 +27,43 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let id = request.text("group");
     let details = GroupDetails::gather_with(request.client(), id, ottla_report::section::SAMPLES).await?;
     let group = &details.diagnosis;
-    let (shown, pages) = html::paginate(request, details.positions.len());
+    let (page_range, pages) = html::paginate(request, details.positions.len());
     // A share group cannot skip a single record.
-    let reader = (!details.is_queue()).then_some(id);
+    let skipping_group = (!details.is_share_group()).then_some(id);
     let live = html! {
         (details.reports.warning())
-        (findings::all(request, group.findings(), reader))
+        (findings::all(request, group.findings(), skipping_group))
         (html::tiles(&[
             ("Lag in records", group.lag_text()), ("Lag in time", group.age.to_string()),
             ("Members", number(group.members)), ("Type", group.kind.clone()),
         ]))
-        @if details.is_queue() { (queue::show(request, &details).await) }
-        (super::charts::of_group(request, &details.reports, details.is_queue(), group.is_lag_complete.then_some(group.lag)))
+        @if details.is_share_group() { (queue::show(request, &details).await) }
+        (super::charts::of_group(request, &details.reports, details.is_share_group(), group.is_lag_complete.then_some(group.lag)))
         h2 { "Partitions" }
-        @if shown.is_empty() { (html::empty("The group has no offsets and no partitions.")) }
-        @else { (partitions(&details, &details.positions[shown], reader)) (pages) }
+        @if page_range.is_empty() { (html::empty("The group has no offsets and no partitions.")) }
+        @else { (partitions(&details, &details.positions[page_range], skipping_group)) (pages) }
         h2 { "Members " (html::badge(Tone::Plain, &details.listed.state)) }
         (members(&details))
     };
     Reply::page(format!("Group {id}"), html! { (head(request, id)) (html::live(&live)) })
 }
 
-fn partitions(details: &GroupDetails, positions: &[Position], reader: Option<&str>) -> Markup {
+fn partitions(details: &GroupDetails, positions: &[Position], skipping_group: Option<&str>) -> Markup {
     let owners: HashMap<_, _> =
         details.members.iter().flat_map(|it| it.partitions.iter().map(move |at| (at, it))).collect();
-    let known = |value: Option<i64>| value.map_or(UNKNOWN.into(), number);
+    let number_or_unknown = |value: Option<i64>| value.map_or(UNKNOWN.into(), number);
     let rows = html! {
         @for position in positions {
-            @let at = &position.at;
+            @let at = &position.partition;
             tr {
                 td.name { (html::topic_link(&at.topic)) "-" (at.partition) }
-                td.n { (known(position.lag)) }
+                td.n { (number_or_unknown(position.lag)) }
                 td.n { (position.age) }
-                td.n { (known(position.next)) }
-                td.n { (known(position.offsets.as_ref().map(|offsets| offsets.end))) }
+                td.n { (number_or_unknown(position.next_offset)) }
+                td.n { (number_or_unknown(position.offsets.as_ref().map(|offsets| offsets.end))) }
                 td.name { @match owners.get(at) { Some(member) => (member.client_id), None => span.hint { "none" } } }
-                td.tight { @if let Some(offset) = position.waiting {
-                    a href=(findings::record_url(&at.topic, at.partition, offset, reader)) aria-label={ "Next record of " (at) } { "Next record" }
+                td.tight { @if let Some(offset) = position.waiting_offset {
+                    a href=(findings::record_url(&at.topic, at.partition, offset, skipping_group)) aria-label={ "Next record of " (at) } { "Next record" }
                 } }
             }
         }

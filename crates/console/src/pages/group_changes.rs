@@ -23,7 +23,7 @@ pub(crate) async fn reset(request: &Request) -> Result<Reply> {
     let id = request.text("group");
     let details = GroupDetails::gather(client, id).await?;
     let plan = plan(request, &details).await;
-    let topics = BTreeSet::from_iter(details.positions.iter().map(|position| &*position.at.topic));
+    let topics = BTreeSet::from_iter(details.positions.iter().map(|position| &*position.partition.topic));
     let topics: Vec<_> = [("", "All topics of the group")]
         .into_iter()
         .chain(topics.into_iter().map(|name| (name, name)))
@@ -43,8 +43,8 @@ pub(crate) async fn reset(request: &Request) -> Result<Reply> {
             }
             (html::choice(request, "Topic", "topic", &topics))
             // The tool for share groups has no option for a partition or an offset.
-            @if !details.is_queue() { (html::field("Partition", "partition", request.text("partition"), "Empty for all.")) }
-            (html::choice(request, "Continue at", "to", &targets[..if details.is_queue() { 3 } else { 4 }]))
+            @if !details.is_share_group() { (html::field("Partition", "partition", request.text("partition"), "Empty for all.")) }
+            (html::choice(request, "Continue at", "to", &targets[..if details.is_share_group() { 3 } else { 4 }]))
             (html::field("Time or offset", "at", request.text("at"), "A time is in UTC, such as 2026-01-31 14:30."))
         },
         preview: plan.as_ref().map_or_else(
@@ -63,7 +63,7 @@ pub(crate) async fn reset(request: &Request) -> Result<Reply> {
     change
         .show_or_apply(request, async {
             let plan = plan?;
-            Ok(if details.is_queue() {
+            Ok(if details.is_share_group() {
                 client.set_start_offsets(id, &plan).await
             } else {
                 client.commit(id, None, &plan).await
@@ -78,15 +78,16 @@ async fn plan(request: &Request, details: &GroupDetails) -> Result<BTreeMap<Topi
     let topic = request.text("topic");
     let partition = request.number::<i32>("partition")?;
     let is_chosen = |it: &&Position| {
-        (topic.is_empty() || *it.at.topic == *topic) && partition.is_none_or(|only| only == it.at.partition)
+        (topic.is_empty() || *it.partition.topic == *topic)
+            && partition.is_none_or(|only| only == it.partition.partition)
     };
     let chosen: Vec<&Position> = details.positions.iter().filter(is_chosen).collect();
     if chosen.is_empty() {
         return Err(PageError::invalid("The group has no offset in such a partition. Choose another one."));
     }
-    let leaders = chosen.iter().map(|it| (it.at.clone(), it.leader)).collect_tree();
-    let everywhere = |offset: i64| chosen.iter().map(|it| (it.at.clone(), offset)).collect_tree();
-    let wanted: BTreeMap<TopicPartition, i64> = match request.param_or("to", "earliest") {
+    let leaders = chosen.iter().map(|it| (it.partition.clone(), it.leader)).collect_tree();
+    let everywhere = |offset: i64| chosen.iter().map(|it| (it.partition.clone(), offset)).collect_tree();
+    let requested_offsets: BTreeMap<TopicPartition, i64> = match request.param_or("to", "earliest") {
         "earliest" | "latest" if !request.text("at").trim().is_empty() => {
             return Err(PageError::invalid(
                 "Choose a time or an offset under Continue at, or clear the last field.",
@@ -112,13 +113,16 @@ async fn plan(request: &Request, details: &GroupDetails) -> Result<BTreeMap<Topi
                 .min(i64::MAX as u64) as i64,
         ),
     };
-    let target = |position: &&Position| match (wanted.get(&position.at), &position.offsets) {
+    let target = |position: &&Position| match (requested_offsets.get(&position.partition), &position.offsets)
+    {
         // All records are older than the requested time.
-        (Some(-1), Some(has)) => Ok((position.at.clone(), has.end)),
-        (Some(offset), Some(has)) => Ok((position.at.clone(), (*offset).clamp(has.start, has.end))),
+        (Some(-1), Some(log_range)) => Ok((position.partition.clone(), log_range.end)),
+        (Some(offset), Some(log_range)) => {
+            Ok((position.partition.clone(), (*offset).clamp(log_range.start, log_range.end)))
+        }
         _ => Err(PageError::invalid(format!(
             "No leader answers for {}. Start its brokers, or choose other partitions.",
-            position.at
+            position.partition
         ))),
     };
     chosen.iter().map(target).collect()
@@ -126,18 +130,19 @@ async fn plan(request: &Request, details: &GroupDetails) -> Result<BTreeMap<Topi
 
 /// Shows how many records the group would skip or repeat in each partition.
 fn preview(details: &GroupDetails, plan: &BTreeMap<TopicPartition, i64>) -> Markup {
-    let changes = details.positions.iter().filter_map(|position| Some((position, *plan.get(&position.at)?)));
-    let steps = changes.clone().filter_map(|(position, new)| Some(new - position.next?));
+    let changes =
+        details.positions.iter().filter_map(|position| Some((position, *plan.get(&position.partition)?)));
+    let steps = changes.clone().filter_map(|(position, new)| Some(new - position.next_offset?));
     let total = |sign: i64| {
         count(steps.clone().map(|step| (sign * step).max(0)).fold(0, i64::saturating_add), "record")
     };
     let rows = html! {
         @for (position, new) in changes.take(ROWS) {
             tr {
-                td.name { (position.at) }
-                td.n { (position.next.map_or(html::UNKNOWN.into(), number)) }
+                td.name { (position.partition) }
+                td.n { (position.next_offset.map_or(html::UNKNOWN.into(), number)) }
                 td.n { (number(new)) }
-                td { @match position.next.map(|old| new - old) {
+                td { @match position.next_offset.map(|old| new - old) {
                     None => "first offset",
                     Some(0) => span.hint { "no change" },
                     Some(more @ 1..) => { "skips " (count(more, "record")) },
@@ -199,8 +204,8 @@ pub(crate) async fn delete_offsets(request: &Request) -> Result<Reply> {
     let id = request.text("group");
     let topic = request.text("topic");
     let details = GroupDetails::gather(client, id).await?;
-    let positions = details.positions.iter().filter(|position| *position.at.topic == *topic);
-    let partitions: Vec<_> = positions.clone().map(|position| position.at.clone()).collect();
+    let positions = details.positions.iter().filter(|position| *position.partition.topic == *topic);
+    let partitions: Vec<_> = positions.clone().map(|position| position.partition.clone()).collect();
     if partitions.is_empty() {
         return Err(PageError::missing(format!("The group has no offsets in {topic}. Check the name.")));
     }
@@ -217,7 +222,7 @@ pub(crate) async fn delete_offsets(request: &Request) -> Result<Reply> {
         ..Change::default()
     };
     let delete = async {
-        if details.is_queue() {
+        if details.is_share_group() {
             let failed = client.delete_share_offsets(id, &[topic]).await?.pop_first();
             return failed.map_or(Ok(()), |(_, error)| Err(error.into()));
         }
@@ -237,11 +242,11 @@ fn lost_positions<'a>(positions: impl Iterator<Item = &'a Position>) -> Markup {
     let mut skipped = 0;
     let mut bound = "";
     for position in positions {
-        match (position.next, &position.offsets) {
-            (Some(next), Some(has)) => {
-                let next = next.clamp(has.start, has.end);
-                repeated += next - has.start;
-                skipped += has.end - next;
+        match (position.next_offset, &position.offsets) {
+            (Some(next), Some(log_range)) => {
+                let next = next.clamp(log_range.start, log_range.end);
+                repeated += next - log_range.start;
+                skipped += log_range.end - next;
             }
             (Some(_), None) => bound = "at least ",
             (None, _) => {}

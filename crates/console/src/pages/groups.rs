@@ -30,7 +30,7 @@ pub(crate) fn table(groups: &[GroupDiagnosis]) -> Markup {
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let (nodes, snapshot) = gather(request.client(), ottla_gatherer::GROUPS, None).await?;
-    let Diagnosis { cluster: gaps, mut groups } = Diagnosis::of_groups(&snapshot);
+    let Diagnosis { cluster: cluster_findings, mut groups } = Diagnosis::of_groups(&snapshot);
     let has_all = snapshot.has_all_groups();
     let reports = BrokerResponses { nodes, by_node: snapshot.reports };
     let matches = html::matcher(request);
@@ -38,11 +38,11 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     groups.retain(|it| {
         matches(&it.id) || matches(it.verdict().kind) || it.topics.iter().any(|topic| matches(topic))
     });
-    let (shown, pages) = html::paginate(request, groups.len());
+    let (page_range, pages) = html::paginate(request, groups.len());
     let live = html! {
         (reports.warning())
-        (findings::all(request, &gaps, None))
-        @if !groups.is_empty() { (table(&groups[shown])) (pages) }
+        (findings::all(request, &cluster_findings, None))
+        @if !groups.is_empty() { (table(&groups[page_range])) (pages) }
         @else if has_any { (html::empty("No group matches the search.")) }
         @else if !has_all { (html::empty("No group is known.")) }
         @else { (html::empty("There are no groups. A consumer with a group.id creates its group.")) }

@@ -27,14 +27,14 @@ pub(crate) async fn authenticate(request: &Request) -> Result<Reply> {
         Some(Ok(session)) => return Ok(Reply::Redirect { to, session: Some(session) }),
         other => other.and_then(Result::err),
     };
-    let gate = &request.shared.parts.gate;
+    let authenticator = &request.shared.dependencies.authenticator;
     let body = html! {
         div.login {
             h1 { "Log in" }
             @if let Some(error) = &error { (html::alert(Tone::Bad, &html! { (error.text) })) }
-            @if let Err(why) = gate.auth_methods() {
+            @if let Err(why) = authenticator.auth_methods() {
                 (html::alert(Tone::Warn, &html! { "No user can log in on this node. " (why) }))
-            } @else if !gate.password_listeners(&request.remote).is_empty() {
+            } @else if !authenticator.password_listeners(&request.remote).is_empty() {
                 form.card method="post" action=(request.url()) {
                     input type="hidden" name="token" value=(request.token);
                     label.field { span { "User" } input name="user" value=(request.text("user")) autocomplete="username" autofocus; }
@@ -59,37 +59,43 @@ pub(crate) async fn authenticate(request: &Request) -> Result<Reply> {
 
 /// Checks the password if the request is a login attempt, and stores the result in `request.login`. This runs
 /// before the request takes one of the limited rendering slots, so that queued attempts cannot block other
-/// pages. `mark` is the [priority token](ottla_http::SiteAuthenticator::priority_token) from the browser's
-/// cookie.
-pub(crate) async fn attempt(request: &mut Request, mark: &str) {
+/// pages. `priority_token` is the [priority token](ottla_http::SiteAuthenticator::priority_token) from the
+/// browser's cookie.
+pub(crate) async fn attempt(request: &mut Request, priority_token: &str) {
     if !request.is_post || request.path != "/login" || request.user.is_some() {
         return;
     }
-    let parts = &request.shared.parts;
+    let dependencies = &request.shared.dependencies;
     let from = request.remote.address.ip();
     let name = request.text("user").to_owned();
     let password = request.text("password").to_owned();
     let forbidden = |text: &str| Err(PageError { status: StatusCode::FORBIDDEN, text: text.into() });
-    request.login =
-        Some(match parts.gate.clone().authenticate(&request.remote, mark, name, password).await {
+    request.login = Some(
+        match dependencies
+            .authenticator
+            .clone()
+            .authenticate(&request.remote, priority_token, name, password)
+            .await
+        {
             Ok(login) => {
                 info!("{:?} has logged in to the console from {from}", login.user.as_str());
-                let id: String = (0..4).map(|_| format!("{:016x}", (parts.random)())).collect();
-                request.shared.sessions.lock().begin(id.clone(), login, parts.clock.ticks());
+                let id: String = (0..4).map(|_| format!("{:016x}", (dependencies.random)())).collect();
+                request.shared.sessions.lock().begin(id.clone(), login, dependencies.clock.ticks());
                 Ok(id)
             }
             Err(AuthError::Wrong) => {
-                parts.counts.failed_logins.add(1);
+                dependencies.counts.failed_logins.add(1);
                 // The user name is not logged, because users sometimes type their password into that field.
                 info!("Failed login to the console from {from}");
                 forbidden("The name or the password is wrong.")
             }
             Err(AuthError::TooMany) => {
-                parts.counts.refused.add(1);
+                dependencies.counts.refused.add(1);
                 Err(PageError::busy("Too many logins with this name have failed. Wait a minute."))
             }
             Err(AuthError::NoPasswords) => forbidden("The password was not checked."),
-        });
+        },
+    );
 }
 
 pub(crate) async fn log_out(request: &Request) -> Result<Reply> {

@@ -17,16 +17,16 @@ use crate::{
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let json = to_json(&Query { mirror: String::new(), action: Action::Describe });
     let query = |_| OttlaMirrorRequest::default().with_json(json.clone().into());
-    let answers = cluster::ask_all(request.client(), query, Some).await?;
+    let responses = cluster::query_all_brokers(request.client(), query, Some).await?;
     let mut mirrors = BTreeMap::<String, Status>::new();
-    for answer in answers.all() {
-        Error::check(answer.error_code, None)?;
-        for report in from_json::<Vec<Status>>(&answer.report).map_err(PageError::invalid)? {
+    for response in responses.all() {
+        Error::check(response.error_code, None)?;
+        for report in from_json::<Vec<Status>>(&response.report).map_err(PageError::invalid)? {
             mirrors.entry(report.name.clone()).or_default().merge(report);
         }
     }
     let live = html! {
-        (answers.warning())
+        (responses.warning())
         @if mirrors.is_empty() { (html::empty("This cluster has no mirrors. Create one with kafka-cluster-mirrors.")) }
         @else {
             @for mirror in mirrors.values() { (source(mirror)) }
@@ -58,9 +58,9 @@ fn tone(row: &PartitionRow<'_>) -> Tone {
 fn partitions(request: &Request, mirrors: &BTreeMap<String, Status>) -> Markup {
     let mut all: Vec<_> = mirrors.values().flat_map(|it| it.rows().map(|row| (&it.name, row))).collect();
     all.sort_by_key(|(_, row)| tone(row));
-    let (shown, pages) = html::paginate(request, all.len());
+    let (page_range, pages) = html::paginate(request, all.len());
     let rows = html! {
-        @for (mirror, row) in &all[shown] {
+        @for (mirror, row) in &all[page_range] {
             tr {
                 td { (mirror) }
                 td.name { (html::topic_link(row.topic)) }

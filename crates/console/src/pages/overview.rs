@@ -43,7 +43,10 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
         @if !lagging.is_empty() { h2 { "Groups with lag" } (groups::table(&lagging)) }
         @if let Some(report) = decisions.ok().filter(|report| report.denied == 0) { (super::decisions::latest(&report, request.now())) }
     };
-    let about = format!("Cluster {} · Ottla {}", request.shared.parts.cluster_id, request.shared.parts.build);
+    let about = format!(
+        "Cluster {} · Ottla {}",
+        request.shared.dependencies.cluster_id, request.shared.dependencies.build
+    );
     Reply::page(
         "Overview",
         html! { (html::heading("Overview", &html! { span.hint { (about) } })) (html::live(&live)) },
@@ -73,9 +76,10 @@ fn summary(request: &Request, diagnosis: &Diagnosis) -> Markup {
 
 /// Returns a tile with a sum over the topics. As in the findings, internal topics are counted separately.
 fn tile(name: &str, topics: Option<&[TopicState]>, of: fn(&TopicState) -> usize) -> Markup {
-    let [own, internal] = [false, true].map(|wanted| {
-        topics
-            .map(|all| all.iter().filter(|it| is_protected_topic(&it.name) == wanted).map(of).sum::<usize>())
+    let [own, internal] = [false, true].map(|is_internal| {
+        topics.map(|all| {
+            all.iter().filter(|it| is_protected_topic(&it.name) == is_internal).map(of).sum::<usize>()
+        })
     });
     html! {
         div {

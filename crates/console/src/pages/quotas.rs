@@ -38,9 +38,9 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
         quotas.extend(entry.values.iter().map(|it| (entity.clone(), it.key.as_str(), it.value.to_string())));
     }
     quotas.shared_sort_by(Ord::cmp);
-    let (shown, pages) = html::paginate(request, quotas.len());
+    let (page_range, pages) = html::paginate(request, quotas.len());
     let rows = html! {
-        @for (entity, key, value) in &quotas[shown] {
+        @for (entity, key, value) in &quotas[page_range] {
             tr {
                 td.name { @for (kind, name) in entity { (kind) " " code { (name) } " " } }
                 td { (KEYS.iter().find(|it| it.0 == *key).map_or(*key, |it| it.1)) }

@@ -47,18 +47,18 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
         decoder: decoder.as_ref(),
         ..source(request, request.required("partition")?).await?
     };
-    let wanted = request.required("offset")?;
-    let found = source.next(wanted, |record, outcome| {
+    let requested_offset = request.required("offset")?;
+    let found = source.next(requested_offset, |record, outcome| {
         let page = Page { source, record };
         if request.is_checked("inline") {
-            Ok(Reply::Fragment(page.parts()))
+            Ok(Reply::Fragment(page.contents()))
         } else {
-            page.whole(wanted, outcome)
+            page.full_page(requested_offset, outcome)
         }
     });
     found.await?.ok_or_else(|| {
         PageError::missing(format!(
-            "{}-{} has no record at offset {wanted} or later. Try again when there is one.",
+            "{}-{} has no record at offset {requested_offset} or later. Try again when there is one.",
             source.topic, source.partition
         ))
     })?
@@ -93,14 +93,14 @@ impl Page<'_> {
         html::url(path, &[&[("topic", self.source.topic), ("partition", &partition)], more].concat())
     }
 
-    fn whole(&self, wanted: i64, outcome: TransactionOutcome) -> Result<Reply> {
+    fn full_page(&self, requested_offset: i64, outcome: TransactionOutcome) -> Result<Reply> {
         let PartitionSource { request, topic, partition, .. } = self.source;
         let origin = Origin::of(self.record);
         let title = format!("Offset {} of {topic}-{partition}", self.record.offset);
         let body = html! {
             (html::heading(&title, &self.actions(origin.is_some())))
-            @if self.record.offset != wanted {
-                (html::alert(Tone::Plain, &html! { "Offset " (wanted) " is a marker, or was compacted. This is the next record." }))
+            @if self.record.offset != requested_offset {
+                (html::alert(Tone::Plain, &html! { "Offset " (requested_offset) " is a marker, or was compacted. This is the next record." }))
             }
             p {
                 "Topic " (html::topic_link(topic)) " · " (html::format_timestamp_ms(self.record.timestamp)) " UTC " (outcome_badge(outcome))
@@ -113,7 +113,7 @@ impl Page<'_> {
                     a href=(request.url_with(&[("as", format)])) aria-current=[(request.param_or("as", "auto") == format).then_some("page")] { (name) }
                 }
             }
-            (self.parts())
+            (self.contents())
         };
         Reply::page(title, body)
     }
@@ -134,7 +134,7 @@ impl Page<'_> {
         }
     }
 
-    fn parts(&self) -> Markup {
+    fn contents(&self) -> Markup {
         html! {
             (self.field("Key", KeyOrValue::Key, MAX_FIELD_BYTES))
             (self.field("Value", KeyOrValue::Value, MAX_VALUE_BYTES))
@@ -167,19 +167,20 @@ impl Page<'_> {
         }
     }
 
-    /// Renders the key or the value in at most `room` bytes of HTML. It is shown decoded with its schema,
-    /// unless the user has chosen text or hex.
-    fn field(&self, name: &str, part: KeyOrValue, room: usize) -> Markup {
+    /// Renders the key or the value in at most `max_bytes` bytes of HTML. It is shown decoded with its
+    /// schema, unless the user has chosen text or hex.
+    fn field(&self, name: &str, part: KeyOrValue, max_bytes: usize) -> Markup {
         let Some(bytes) = part.of(self.record) else {
             return html! { h2 { (name) " " span.hint { "null" } } };
         };
-        let wanted = self.source.request.text("as");
+        let requested_format = self.source.request.text("as");
         let (json, schema) = self.decoded(part);
         let shown = match &json {
-            Some(json) if !matches!(wanted, "text" | "hex") => json.as_bytes(),
+            Some(json) if !matches!(requested_format, "text" | "hex") => json.as_bytes(),
             _ => bytes,
         };
-        let RenderedBytes { format, content, is_truncated } = RenderedBytes::of(shown, wanted, room);
+        let RenderedBytes { format, content, is_truncated } =
+            RenderedBytes::of(shown, requested_format, max_bytes);
         html! {
             h2 { (name) " " span.hint {
                 (html::size(bytes.len() as u64)) ", as " (format) @if is_truncated { ", only the beginning" }

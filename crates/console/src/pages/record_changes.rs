@@ -51,27 +51,29 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
     let name = request.param_or("to", request.text("topic")).trim();
     let decoder = Decoder::of(request);
     let registry = decoder.as_ref().map(|decoder| &decoder.registry);
-    let (mut record, mut firsts, home) = match request.param("copy") {
-        Some(place) => original(request, place, decoder.as_ref()).await?,
+    let (mut record, mut initial_values, original_partition) = match request.param("copy") {
+        Some(position) => original(request, position, decoder.as_ref()).await?,
         None => {
             (Record { key: None, value: Some(Vec::new()), headers: Vec::new() }, Default::default(), None)
         }
     };
     if let Some(registry) = registry {
-        for (part, first) in KeyOrValue::BOTH.into_iter().zip(&mut firsts) {
-            first.complete(request, registry, part).await;
+        for (part, initial) in KeyOrValue::BOTH.into_iter().zip(&mut initial_values) {
+            initial.preselect_schema(request, registry, part).await;
         }
     }
-    let fields = fields(request, name, &record, &firsts);
-    let first_key = record.key.clone();
+    let fields = fields(request, name, &record, &initial_values);
+    let original_key = record.key.clone();
     let replaced = edit(request, &mut record)?;
-    let encoded = encode(request, registry, &firsts, [first_key.clone(), replaced], &mut record).await;
+    let encoded =
+        encode(request, registry, &initial_values, [original_key.clone(), replaced], &mut record).await;
     // When the form is first shown, its preselected subjects have not been submitted, so the record is not
     // encoded with them yet.
-    let is_typed = request.is_post || firsts.iter().all(|first| !first.has_subject());
+    let is_typed = request.is_post || initial_values.iter().all(|initial| !initial.has_subject());
     // An unchanged key stays in its partition, because the original producer may have used a different
     // partitioner.
-    let home = if record.key == first_key && name == request.text("topic") { home } else { None };
+    let original_partition =
+        if record.key == original_key && name == request.text("topic") { original_partition } else { None };
     let deletes = record.value.is_none() && may_compact(request, name).await;
     let change = Change {
         title: match request.param("copy") {
@@ -94,11 +96,11 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
         back: html::url("/topics/records", &[("topic", name)]),
         ..Change::default()
     };
-    let make = async {
+    let apply = async {
         encoded?;
-        send(request, name, request.number("partition")?.or(home), &record).await
+        send(request, name, request.number("partition")?.or(original_partition), &record).await
     };
-    change.show_or_apply(request, make).await
+    change.show_or_apply(request, apply).await
 }
 
 /// Encodes the key and the value with a schema if the form names a subject for them. `originals` are the key
@@ -106,13 +108,13 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
 async fn encode(
     request: &Request,
     registry: Option<&Registry<'_>>,
-    firsts: &[InitialValues; 2],
+    initial_values: &[InitialValues; 2],
     originals: [Option<Vec<u8>>; 2],
     record: &mut Record,
 ) -> Result<()> {
     let Some(registry) = registry else { return Ok(()) };
     for (part, original) in KeyOrValue::BOTH.into_iter().zip(originals) {
-        firsts[part as usize].encode(request, registry, part, original, record).await?;
+        initial_values[part as usize].encode(request, registry, part, original, record).await?;
     }
     check_size(record.size(), record.headers.len())
 }
@@ -129,20 +131,21 @@ fn check_size(bytes: usize, headers: usize) -> Result<()> {
 /// Reads the record at `partition:offset`. Also returns its decoded key and value, and its partition.
 async fn original(
     request: &Request,
-    place: &str,
+    position: &str,
     decoder: Option<&Decoder<'_>>,
 ) -> Result<(Record, [InitialValues; 2], Option<i32>)> {
-    let place = place.split_once(':').and_then(|(index, at)| Some((index.parse().ok()?, at.parse().ok()?)));
+    let position =
+        position.split_once(':').and_then(|(index, at)| Some((index.parse().ok()?, at.parse().ok()?)));
     let (partition, offset) =
-        place.ok_or_else(|| PageError::invalid("The link names no record. Check it."))?;
+        position.ok_or_else(|| PageError::invalid("The link names no record. Check it."))?;
     let source = PartitionSource { decoder, ..record::source(request, partition).await? };
     let found = source.at(offset, |record| {
         check_size(record.size(), record.headers.len())?;
         let headers = record.headers.map(|it| (it.key.into(), it.value.map(Into::into))).collect();
-        let firsts =
+        let initial_values =
             KeyOrValue::BOTH.map(|part| InitialValues::of(decoder, part, record).unwrap_or_default());
         let copy = Record { key: record.key.map(Into::into), value: record.value.map(Into::into), headers };
-        Ok((copy, firsts, Some(partition)))
+        Ok((copy, initial_values, Some(partition)))
     });
     found.await?
 }
@@ -191,17 +194,17 @@ fn editable_headers(headers: &Headers) -> Option<String> {
 
 /// Returns the form's inputs. A key, value or header list that would not survive a round trip through the
 /// form gets no input.
-fn fields(request: &Request, topic: &str, original: &Record, firsts: &[InitialValues; 2]) -> Markup {
+fn fields(request: &Request, topic: &str, original: &Record, initial_values: &[InitialValues; 2]) -> Markup {
     let is_line = |key: &&str| !key.is_empty() && !key.contains('\n');
     let key = original.key.as_deref().map_or(Some(""), |key| editable(key).filter(is_line));
-    let key = firsts[0].json.as_deref().or(key);
-    let value = firsts[1].json.as_deref().or(editable(original.value.as_deref().unwrap_or_default()));
+    let key = initial_values[0].json.as_deref().or(key);
+    let value = initial_values[1].json.as_deref().or(editable(original.value.as_deref().unwrap_or_default()));
     let schema = |part: KeyOrValue, text: Option<&str>| {
         let is_typed = text.or(request.param(part.name())).is_some();
-        html! { @if is_typed && registry::exists(&request.shared.parts) { (firsts[part as usize].inputs(request, part)) } }
+        html! { @if is_typed && registry::exists(&request.shared.dependencies) { (initial_values[part as usize].inputs(request, part)) } }
     };
-    let input = |label: &str, name: &str, first: Option<&str>, rows: u8, help: &str| {
-        let Some(text) = request.param(name).or(first) else {
+    let input = |label: &str, name: &str, initial: Option<&str>, rows: u8, help: &str| {
+        let Some(text) = request.param(name).or(initial) else {
             return html! { p { strong { (label) } br; span.hint { "Copied unchanged, because a form cannot hold these bytes." } } };
         };
         let (text, help) =
@@ -278,7 +281,7 @@ fn command(request: &Request, topic: &str, record: &Record) -> String {
 /// key.
 async fn send(request: &Request, name: &str, partition: Option<i32>, record: &Record) -> Result<()> {
     let topic = cluster::topic(request.client(), name).await?;
-    let random = (request.shared.parts.random)() as usize;
+    let random = (request.shared.dependencies.random)() as usize;
     let count = topic.partitions.len().max(1);
     let index = partition
         .unwrap_or_else(|| record.key.as_ref().map_or(random % count, |key| partition_of(key, count)) as i32);

@@ -41,7 +41,7 @@ impl SelectedPartitions<'_> {
 
 /// Looks up the leaders and the offset ranges of the topic's partitions, or of the one that the request
 /// names.
-pub(super) async fn choose<'a>(
+pub(super) async fn select_partitions<'a>(
     request: &'a Request,
     decoder: Option<&'a Decoder<'a>>,
 ) -> Result<SelectedPartitions<'a>> {
@@ -95,11 +95,12 @@ fn read_cursor(text: &str) -> impl Iterator<Item = (i32, Range<i64>)> {
 }
 
 /// Returns the offsets that the form or the cursor selects.
-pub(super) async fn selection(
+pub(super) async fn select_offsets(
     request: &Request,
-    chosen: &SelectedPartitions<'_>,
+    partitions: &SelectedPartitions<'_>,
 ) -> Result<Vec<(i32, Range<i64>)>> {
-    let from = |start: i64| chosen.leaders.keys().map(move |at| (at.partition, start..i64::MAX)).collect();
+    let from =
+        |start: i64| partitions.leaders.keys().map(move |at| (at.partition, start..i64::MAX)).collect();
     Ok(match (request.param("cursor"), request.text("from")) {
         (Some(cursor), _) => read_cursor(cursor).collect(),
         (_, "offset") => from(
@@ -113,13 +114,14 @@ pub(super) async fn selection(
         (_, "time") => {
             let starts = cluster::offsets(
                 request.client(),
-                &chosen.leaders,
+                &partitions.leaders,
                 OffsetSpec(html::parse_timestamp(request.text("at"))?),
             )
             .await;
-            let is_missing =
-                |at: &&TopicPartition| chosen.spans.contains_key(&at.partition) && !starts.contains_key(at);
-            if let Some(at) = chosen.leaders.keys().find(is_missing) {
+            let is_missing = |at: &&TopicPartition| {
+                partitions.spans.contains_key(&at.partition) && !starts.contains_key(at)
+            };
+            if let Some(at) = partitions.leaders.keys().find(is_missing) {
                 return Err(PageError::busy(format!(
                     "The leader of {at} has not found that time yet. Try again."
                 )));
@@ -134,28 +136,32 @@ pub(super) async fn selection(
     })
 }
 
-/// Returns a reader for each partition that is reachable and has offsets in its `wanted` range.
+/// Returns a reader for each partition that is reachable and has offsets in its `requested` range.
 pub(super) fn readers<'a>(
-    chosen: &SelectedPartitions<'a>,
-    wanted: Vec<(i32, Range<i64>)>,
+    partitions: &SelectedPartitions<'a>,
+    requested: Vec<(i32, Range<i64>)>,
     is_backward: bool,
 ) -> Vec<Reader<'a>> {
-    let reader = |(partition, wanted): (i32, Range<i64>)| {
-        let (source, has) = chosen.spans.get(&partition)?;
-        let offsets = wanted.start.max(has.start)..wanted.end.min(has.end);
+    let reader = |(partition, requested): (i32, Range<i64>)| {
+        let (source, log_range) = partitions.spans.get(&partition)?;
+        let offsets = requested.start.max(log_range.start)..requested.end.min(log_range.end);
         (!offsets.is_empty()).then(|| Reader::new(*source, offsets, is_backward))
     };
-    wanted.into_iter().filter_map(reader).collect()
+    requested.into_iter().filter_map(reader).collect()
 }
 
 fn offsets_left(readers: &[Reader<'_>]) -> i64 {
-    readers.iter().map(Reader::left).map(|left| (left.end - left.start).max(0)).fold(0, i64::saturating_add)
+    readers
+        .iter()
+        .map(Reader::remaining_offsets)
+        .map(|left| (left.end - left.start).max(0))
+        .fold(0, i64::saturating_add)
 }
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
-    let (status, found) = match results(request).await {
-        Ok(found) => (Default::default(), found),
+    let (status, content) = match results(request).await {
+        Ok(content) => (Default::default(), content),
         Err(error) => (error.status, html::alert(Tone::Bad, &html! { (error.text) })),
     };
     let starts = [
@@ -165,7 +171,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
         ("time", "From a time"),
     ];
     let body = html! {
-        (topics::head(request, name))
+        (topics::heading_and_tabs(request, name))
         form.filter role="search" action="/topics/records" {
             input type="hidden" name="topic" value=(name);
             (html::field("Search", "q", request.text("q"), ""))
@@ -176,7 +182,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
             label.field { span { "Partition" } input name="partition" value=(request.text("partition")) size="4" placeholder="all"; }
             button.primary { "Show" }
         }
-        div #results .records { (found) }
+        div #results .records { (content) }
     };
     Ok(Reply::Page { status, title: format!("Records of {name}"), body })
 }
@@ -185,56 +191,57 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 /// from there. The link also carries the `total` number of offsets, so that the progress covers all steps.
 async fn results(request: &Request) -> Result<Markup> {
     let decoder = Decoder::of(request);
-    let chosen = choose(request, decoder.as_ref()).await?;
-    let wanted = RecordFilter::of(request)?;
-    let is_search = !wanted.is_all();
+    let partitions = select_partitions(request, decoder.as_ref()).await?;
+    let filter = RecordFilter::of(request)?;
+    let is_search = !filter.matches_everything();
     let is_backward = request.param_or("from", "newest") == "newest";
-    let selected = selection(request, &chosen).await?;
-    let silent: Vec<_> =
-        selected.iter().filter(|(partition, _)| !chosen.spans.contains_key(partition)).cloned().collect();
-    let mut readers = readers(&chosen, selected, is_backward);
+    let selected = select_offsets(request, &partitions).await?;
+    let unreachable: Vec<_> =
+        selected.iter().filter(|(partition, _)| !partitions.spans.contains_key(partition)).cloned().collect();
+    let mut readers = readers(&partitions, selected, is_backward);
     let total = request.number("total")?.unwrap_or_else(|| offsets_left(&readers));
-    let found = match is_search {
-        true => records::search(request, &mut readers, &wanted).await?,
-        false => records::browse(request, &mut readers, &wanted).await,
+    let found_rows = match is_search {
+        true => records::search(request, &mut readers, &filter).await?,
+        false => records::browse(request, &mut readers, &filter).await,
     };
-    let faults = faults(&chosen, &readers, decoder.as_ref())?;
+    let warnings = read_warnings(&partitions, &readers, decoder.as_ref())?;
     // Partitions that cannot be read right now stay in the cursor, but move to its end.
-    readers.retain(|reader| !reader.left().is_empty());
+    readers.retain(|reader| !reader.remaining_offsets().is_empty());
     readers.shared_sort_by_key(|reader| reader.error.is_some());
-    let cursor =
-        write_cursor(readers.iter().map(|reader| (reader.source.partition, reader.left())).chain(silent));
+    let cursor = write_cursor(
+        readers.iter().map(|reader| (reader.source.partition, reader.remaining_offsets())).chain(unreachable),
+    );
     let next =
         (!cursor.is_empty()).then(|| request.url_with(&[("cursor", &cursor), ("total", &total.to_string())]));
-    let can_go_on = readers.iter().any(|reader| reader.error.is_none());
+    let can_continue = readers.iter().any(|reader| reader.error.is_none());
     let searched = total.saturating_sub(offsets_left(&readers)).max(0);
     let has_tail = is_backward && request.param("cursor").is_none();
     Ok(html! {
-        div #faults { (faults) }
+        div #warnings { (warnings) }
         div #tools .actions {
-            a.button href=(with_choice(request, "/topics/export", &[])) { "Export" }
-            @if has_tail { button #tail hidden data-url=(tail_url(request, &chosen)) { "Start live tail" } span #skipped .hint {} }
+            a.button href=(url_with_selection(request, "/topics/export", &[])) { "Export" }
+            @if has_tail { button #tail hidden data-url=(tail_url(request, &partitions)) { "Start live tail" } span #skipped .hint {} }
         }
         div #progress .actions role="status" {
             @if is_search {
                 (html::bar(if total > 0 { searched as f64 / total as f64 } else { 1.0 }, "Progress of the search"))
                 span { @if next.is_none() { "Done. " } "Searched " (number(searched)) " of " (count(total, "offset")) "." }
                 @if let Some(next) = &next {
-                    @if can_go_on { a #more .button href=(next) { "Continue" } } @else { a.button href=(next) { "Try the rest again" } }
+                    @if can_continue { a #more .button href=(next) { "Continue" } } @else { a.button href=(next) { "Try the rest again" } }
                 }
             }
         }
-        (html::table("Records", &COLUMNS, &rows(request, &found)))
-        @if found.is_empty() { p #none .hint { "No records found." } }
+        (html::table("Records", &COLUMNS, &rows(request, &found_rows)))
+        @if found_rows.is_empty() { p #none .hint { "No records found." } }
         @if !is_search && let Some(next) = next {
-            nav.pages aria-label="Pages" { a.button href=(next) rel="next" { @if !can_go_on { "Try the rest again" } @else if is_backward { "Older" } @else { "Newer" } } }
+            nav.pages aria-label="Pages" { a.button href=(next) rel="next" { @if !can_continue { "Try the rest again" } @else if is_backward { "Older" } @else { "Newer" } } }
         }
     })
 }
 
 /// Returns warnings about unread partitions and undecoded records. Fails if the user may not read at all.
-fn faults(
-    chosen: &SelectedPartitions<'_>,
+fn read_warnings(
+    partitions: &SelectedPartitions<'_>,
     readers: &[Reader<'_>],
     decoder: Option<&Decoder<'_>>,
 ) -> Result<Markup> {
@@ -245,15 +252,15 @@ fn faults(
     {
         return Err((*denied).clone());
     }
-    let silent: Vec<_> = chosen.unreachable().collect();
+    let unreachable: Vec<_> = partitions.unreachable().collect();
     Ok(html! {
-        @if !silent.is_empty() {
-            (html::alert(Tone::Warn, &html! { "No leader answers for partition " (html::list(&silent)) ". Those records are missing here." }))
+        @if !unreachable.is_empty() {
+            (html::alert(Tone::Warn, &html! { "No leader answers for partition " (html::list(&unreachable)) ". Those records are missing here." }))
         }
         @if let Some((_, error)) = failed.first() {
             (html::alert(Tone::Warn, &html! { "Partition " (html::list(failed.iter().map(|it| it.0))) " is incomplete here. " (error.text) }))
         }
-        @for (part, reason) in decoder.map(Decoder::faults).unwrap_or_default() {
+        @for (part, reason) in decoder.map(Decoder::decode_errors).unwrap_or_default() {
             (html::alert(Tone::Warn, &html! { "Some " (part.name()) "s are not decoded, so lists and searches see only their bytes. " (reason) }))
         }
     })
@@ -261,15 +268,17 @@ fn faults(
 
 /// Returns the URL for the next poll of the live tail. Its cursor holds the current end offsets, and an
 /// unreachable partition keeps its previous entry.
-fn tail_url(request: &Request, chosen: &SelectedPartitions<'_>) -> String {
+fn tail_url(request: &Request, partitions: &SelectedPartitions<'_>) -> String {
     let mut seen: BTreeMap<i32, Range<i64>> = read_cursor(request.text("cursor")).collect_tree();
-    seen.extend(chosen.spans.iter().map(|(partition, (_, has))| (*partition, has.end..has.end)));
+    seen.extend(
+        partitions.spans.iter().map(|(partition, (_, log_range))| (*partition, log_range.end..log_range.end)),
+    );
     let cursor = write_cursor(seen.into_iter());
-    with_choice(request, "/topics/tail", &[("cursor", &cursor)])
+    url_with_selection(request, "/topics/tail", &[("cursor", &cursor)])
 }
 
 /// Returns the URL of another page for the same records.
-fn with_choice(request: &Request, path: &str, more: &[(&str, &str)]) -> String {
+fn url_with_selection(request: &Request, path: &str, more: &[(&str, &str)]) -> String {
     let names = ["topic", "partition", "q", "match", "where", "from", "at"];
     let kept =
         names.into_iter().map(|name| (name, request.text(name))).filter(|(_, value)| !value.is_empty());
@@ -279,19 +288,19 @@ fn with_choice(request: &Request, path: &str, more: &[(&str, &str)]) -> String {
 /// Returns the newest records since the cursor, one page at most.
 pub(crate) async fn tail(request: &Request) -> Result<Reply> {
     let decoder = Decoder::of(request);
-    let chosen = choose(request, decoder.as_ref()).await?;
+    let partitions = select_partitions(request, decoder.as_ref()).await?;
     let seen = BTreeMap::from_iter(read_cursor(request.text("cursor")));
-    let wanted = chosen
+    let new_offsets = partitions
         .spans
         .keys()
         .map(|partition| (*partition, seen.get(partition).map_or(i64::MAX, |it| it.end)..i64::MAX));
     // `true` reads backward, so that the newest records are shown if more have arrived than fit on a page.
-    let mut readers = readers(&chosen, wanted.collect(), true);
-    let found = records::browse(request, &mut readers, &RecordFilter::of(request)?).await;
+    let mut readers = readers(&partitions, new_offsets.collect(), true);
+    let found_rows = records::browse(request, &mut readers, &RecordFilter::of(request)?).await;
     Ok(Reply::Fragment(html! {
-        div #faults { (faults(&chosen, &readers, decoder.as_ref())?) }
-        div #tail data-url=(tail_url(request, &chosen)) data-skipped=(offsets_left(&readers)) {}
-        (html::table("Records", &COLUMNS, &rows(request, &found)))
+        div #faults { (read_warnings(&partitions, &readers, decoder.as_ref())?) }
+        div #tail data-url=(tail_url(request, &partitions)) data-skipped=(offsets_left(&readers)) {}
+        (html::table("Records", &COLUMNS, &rows(request, &found_rows)))
     }))
 }
 

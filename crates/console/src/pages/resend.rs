@@ -50,8 +50,8 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let picked: Vec<_> = (0..LISTED).filter_map(|row| request.param(&format!("pick{row}"))).collect();
     let typed = request.param("only").unwrap_or(&linked).trim();
     let only = if picked.is_empty() { typed.to_owned() } else { picked.join(",") };
-    let choice = choice(request, &group, &only)?;
-    let DeadLetterSummary { topic, ends, count, rows } = summarize(request, choice.clone()).await?;
+    let filter = parse_filter(request, &group, &only)?;
+    let DeadLetterSummary { topic, ends, count, rows } = summarize(request, filter.clone()).await?;
     // Any producer can name any group in a record's headers, so the record only counts if it is in that
     // group's dead letter topic.
     if request.param_or("topic", &topic) != topic {
@@ -77,24 +77,24 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
         ..Change::default()
     };
     let which = format!("of group {group} from {topic}{}{only}", if only.is_empty() { "" } else { " at " });
-    let make = async {
+    let apply = async {
         // Runs are serialized, so that after a double click the second run sees the progress of the first.
-        let _turn = request.shared.resends.lock().await;
-        let stops = stops_after(request, SEND_MS);
-        let mut letters = Box::pin(DeadLetters::open(access(request, &stops), choice)).await?;
+        let _resend_guard = request.shared.resend_lock.lock().await;
+        let should_stop = stop_condition(request, SEND_MS);
+        let mut letters = Box::pin(DeadLetters::open(read_context(request, &should_stop), filter)).await?;
         if discards {
             letters.discard().await?;
             return Ok(format!("Discarded {} {which}.", amount(&count).to_lowercase()));
         }
-        let outcome = letters.send(&*request.shared.parts.clock, &mut |_| {}).await;
-        request.shared.parts.counts.resent.add(outcome.sent as u64);
+        let outcome = letters.send(&*request.shared.dependencies.clock, &mut |_| {}).await;
+        request.shared.dependencies.counts.resent.add(outcome.sent as u64);
         outcome_message(outcome, &which, request.is_checked("again"))
     };
-    change.show_or_apply_with_message(request, make).await
+    change.show_or_apply_with_message(request, apply).await
 }
 
 /// Parses the form. Its hidden field `ends` excludes dead letters that arrived after the user saw the form.
-fn choice(request: &Request, group: &str, only: &str) -> Result<DeadLetterFilter> {
+fn parse_filter(request: &Request, group: &str, only: &str) -> Result<DeadLetterFilter> {
     let only = if only.is_empty() { Ok(Default::default()) } else { only.parse() };
     Ok(DeadLetterFilter {
         group: group.into(),
@@ -157,9 +157,9 @@ struct Row {
 
 /// Counts the selected dead letters within the limits on time and bytes, and keeps the first ones for the
 /// form.
-async fn summarize(request: &Request, choice: DeadLetterFilter) -> Result<DeadLetterSummary> {
-    let stops = stops_after(request, COUNT_MS);
-    let mut letters = Box::pin(DeadLetters::open(access(request, &stops), choice)).await?;
+async fn summarize(request: &Request, filter: DeadLetterFilter) -> Result<DeadLetterSummary> {
+    let should_stop = stop_condition(request, COUNT_MS);
+    let mut letters = Box::pin(DeadLetters::open(read_context(request, &should_stop), filter)).await?;
     let mut rows = Vec::new();
     let count = letters
         .count(COUNTED_BYTES, &mut |partition, letter, origin| {
@@ -175,7 +175,7 @@ async fn summarize(request: &Request, choice: DeadLetterFilter) -> Result<DeadLe
             }
         })
         .await?;
-    if !request.is_post && registry::exists(&request.shared.parts) {
+    if !request.is_post && registry::exists(&request.shared.dependencies) {
         decode(request, letters.topic(), &mut rows).await;
     }
     let ends = letters.ends().iter().map(i64::to_string).collect::<Vec<_>>().join("_");
@@ -185,9 +185,9 @@ async fn summarize(request: &Request, choice: DeadLetterFilter) -> Result<DeadLe
 /// Reads the rows that have schemas again to decode them, because counting cannot wait for the registry. Rows
 /// that are not reached in time are shown as raw bytes.
 async fn decode(request: &Request, topic: &str, rows: &mut [Row]) {
-    let stops = stops_after(request, COUNT_MS);
+    let should_stop = stop_condition(request, COUNT_MS);
     for row in rows.iter_mut().filter(|row| row.has_schema && row.content.is_ok()) {
-        if !stops()
+        if !should_stop()
             && let Ok(source) = record::source_in(request, topic, row.partition).await
             && let Ok(content) = source.previews(row.offset).await
         {
@@ -197,15 +197,15 @@ async fn decode(request: &Request, topic: &str, rows: &mut [Row]) {
 }
 
 /// Returns a function that is true once `ms` milliseconds have passed or the request is abandoned.
-fn stops_after(request: &Request, ms: i64) -> impl Fn() -> bool {
-    let clock = &request.shared.parts.clock;
+fn stop_condition(request: &Request, ms: i64) -> impl Fn() -> bool {
+    let clock = &request.shared.dependencies.clock;
     let end = clock.ticks().plus(ms);
     move || request.is_abandoned() || clock.ticks() >= end
 }
 
-fn access<'a>(request: &'a Request, stops: &'a dyn Fn() -> bool) -> ReadContext<'a> {
+fn read_context<'a>(request: &'a Request, should_stop: &'a dyn Fn() -> bool) -> ReadContext<'a> {
     let record_limit = request.shared.memory.record_limit;
-    ReadContext { client: request.client(), fetcher: request.fetcher(), record_limit, should_stop: stops }
+    ReadContext { client: request.client(), fetcher: request.fetcher(), record_limit, should_stop }
 }
 
 fn table(topic: &str, rows: &[Row], picked: &[&str]) -> Markup {
@@ -248,9 +248,9 @@ fn effects(topic: &str, count: &DeadLetterCounts, discards: bool) -> Markup {
 
 /// Returns the notice that summarizes a run. The group's page then shows how many dead letters are left.
 fn outcome_message(outcome: ResendOutcome, which: &str, again: bool) -> Result<String> {
-    let ResendOutcome { sent, left, obstacles, rest, may_repeat, error } = outcome;
+    let ResendOutcome { sent, skipped, skipped_by_reason, rest, may_repeat, error } = outcome;
     let mut text = format!("Sent {} {which}.", html::count(sent, "dead letter"));
-    text.extend(obstacles.iter().map(|(why, letters)| format!(" Cannot send {letters}: {why}.")));
+    text.extend(skipped_by_reason.iter().map(|(why, letters)| format!(" Cannot send {letters}: {why}.")));
     if may_repeat {
         text += " The last ones may still count as waiting. Another run then sends them twice.";
     }
@@ -261,7 +261,7 @@ fn outcome_message(outcome: ResendOutcome, which: &str, again: bool) -> Result<S
     }
     match error.map(PageError::from) {
         Some(error) => Err(PageError { text: format!("{text} {}", error.text), ..error }),
-        None if rest.is_none() && sent == 0 && left > 0 => Err(PageError::invalid(text)),
+        None if rest.is_none() && sent == 0 && skipped > 0 => Err(PageError::invalid(text)),
         None => Ok(text),
     }
 }

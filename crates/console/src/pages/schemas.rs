@@ -54,13 +54,14 @@ fn topic_in(subject: &str) -> Option<String> {
 /// prefix instead of being matched here.
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let registry = Registry::required(request)?;
-    let wanted = request.text("q").trim();
-    let mut found = registry.subjects(None).await;
-    let has_too_many = found.as_ref().is_err_and(|error| error.status == StatusCode::PAYLOAD_TOO_LARGE);
+    let search_text = request.text("q").trim();
+    let mut subjects = registry.subjects(None).await;
+    let has_too_many = subjects.as_ref().is_err_and(|error| error.status == StatusCode::PAYLOAD_TOO_LARGE);
     if has_too_many {
-        found = if wanted.is_empty() { Ok(Vec::new()) } else { registry.subjects(Some(wanted)).await };
+        subjects =
+            if search_text.is_empty() { Ok(Vec::new()) } else { registry.subjects(Some(search_text)).await };
     }
-    let mut names = found?;
+    let mut names = subjects?;
     let contexts = BTreeSet::from_iter(names.iter().map(|name| context_of(name)));
     let mut options = vec![("", "All")];
     options
@@ -93,7 +94,7 @@ pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
     names.retain(|it| split_subject(it).1.starts_with(&prefix) && topic_in(it).is_none_or(|it| it == topic));
     let new = html::url("/schemas/try", &[("subject", &KeyOrValue::Value.subject(topic))]);
     let body = html! {
-        (topics::head(request, topic))
+        (topics::heading_and_tabs(request, topic))
         (table(request, &names))
         p { a.button href=(new) { "Try a schema for the values" } }
     };
@@ -101,9 +102,9 @@ pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
 }
 
 fn table(request: &Request, names: &[String]) -> Markup {
-    let (shown, pages) = html::paginate(request, names.len());
+    let (page_range, pages) = html::paginate(request, names.len());
     let rows = html! {
-        @for subject in &names[shown] {
+        @for subject in &names[page_range] {
             @let (context, name) = split_subject(subject);
             tr {
                 td.wide { a href=(subject_url(subject, None)) { (name) } }

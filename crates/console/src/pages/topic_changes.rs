@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::{
     change::{Change, needs_preview},
     cluster,
-    contents::{OffsetRanges, readers, unknown_readers},
+    contents::{OffsetRanges, group_lags, unknown_groups_warning},
     html::{self, count, field},
     request::{PageError, Reply, Request, Result},
     units,
@@ -83,28 +83,28 @@ pub(crate) async fn grow(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
     let topic = cluster::topic(request.client(), name).await?;
     let contents = OffsetRanges::of(request.client(), [&topic]).await;
-    let now = topic.partitions.len();
-    let next = (now + 1).to_string();
-    let wanted = request.param("partitions").unwrap_or(&next);
+    let old_count = topic.partitions.len();
+    let next = (old_count + 1).to_string();
+    let new_count = request.param("partitions").unwrap_or(&next);
     let change = Change {
         title: format!("Add partitions to {name}"),
         action: "Add partitions",
         fields: html! {
-            p { "The topic has " (count(now, "partition")) ". Partitions cannot be removed again." }
-            (field("New number of partitions", "partitions", wanted, ""))
+            p { "The topic has " (count(old_count, "partition")) ". Partitions cannot be removed again." }
+            (field("New number of partitions", "partitions", new_count, ""))
         },
         command: request
-            .command("kafka-topics", &["--alter", "--topic", &pattern(name), "--partitions", wanted]),
-        preview: html! { @if let Ok(wanted) = wanted.trim().parse() && wanted > now && !contents.is_unused() {
+            .command("kafka-topics", &["--alter", "--topic", &pattern(name), "--partitions", new_count]),
+        preview: html! { @if let Ok(new_count) = new_count.trim().parse() && new_count > old_count && !contents.is_unused() {
             (html::harm(&html! {
-                strong { "About " (moved_percent(now, wanted)) " % of the keys go to another partition, and lose their order." }
+                strong { "About " (moved_percent(old_count, new_count)) " % of the keys go to another partition, and lose their order." }
                 " Consumers can get a key's new records before its old ones, and compaction keeps its old value. "
                 "The topic has " (contents.records()) "."
             }))
         } },
         confirm: Some(name.into()),
         is_harmless: contents.is_unused(),
-        success_message: format!("The topic {name} has {wanted} partitions now."),
+        success_message: format!("The topic {name} has {new_count} partitions now."),
         back: page_of(name),
         ..Change::default()
     };
@@ -134,14 +134,14 @@ async fn loss(request: &Request, topic: &Topic) -> Result<Markup> {
     let (contents, reports) =
         futures::join!(OffsetRanges::of(client, [topic]), cluster::reports(client, section::GROUPS, None));
     let reports = reports?;
-    let mut unread = readers(&reports, &topic.name);
+    let mut unread = group_lags(&reports, &topic.name);
     unread.retain(|_, lag| *lag > 0);
     let groups = html::list(unread.iter().map(|(id, lag)| format!("{id} ({})", html::number(lag))));
     let text = html! {
         strong { "This deletes " (contents.records()) "." }
         @if !unread.is_empty() { " Of the groups that you may see, these have not finished some of them: " (groups) "." }
     };
-    Ok(html! { (html::harm(&text)) (unknown_readers(&reports, &topic.name)) })
+    Ok(html! { (html::harm(&text)) (unknown_groups_warning(&reports, &topic.name)) })
 }
 
 /// Returns the pattern for one topic. `kafka-topics` reads names as regular expressions.

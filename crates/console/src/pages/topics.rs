@@ -9,14 +9,14 @@ use ottla_types::{TopicPartition, is_protected_topic};
 
 use crate::{
     cluster::{self, BrokerResponses},
-    contents::{OffsetRanges, readers, unknown_readers},
+    contents::{OffsetRanges, group_lags, unknown_groups_warning},
     html::{self, Tone, UNKNOWN, number},
     request::{Reply, Request, Result},
     units,
 };
 
 /// Sums up the sizes and rates that the brokers report for each topic.
-fn uses(reports: &BrokerResponses<Report>) -> HashMap<&str, TopicUsage> {
+fn usage_by_topic(reports: &BrokerResponses<Report>) -> HashMap<&str, TopicUsage> {
     let mut uses: HashMap<&str, TopicUsage> = HashMap::new();
     for topic in reports.all().flat_map(|report| &report.topics) {
         let sum = uses.entry(&topic.name).or_default();
@@ -56,7 +56,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     );
     let mut topics = topics?.states;
     let reports = reports?;
-    let uses = uses(&reports);
+    let uses = usage_by_topic(&reports);
     let matches = html::matcher(request);
     let has_any = topics.iter().any(|topic| !is_protected_topic(&topic.name));
     let is_on = |name| request.is_checked(name);
@@ -68,9 +68,9 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     if matches!(request.text("sort"), "size" | "traffic") {
         topics.sort_by_cached_key(|topic| std::cmp::Reverse(uses.get(topic.name.as_str()).map(weight)));
     }
-    let (shown, pages) = html::paginate(request, topics.len());
+    let (page_range, pages) = html::paginate(request, topics.len());
     let rows = html! {
-        @for topic in &topics[shown] {
+        @for topic in &topics[page_range] {
             @let (tone, state) = health(topic);
             tr {
                 td.name { (html::topic_link(&topic.name)) }
@@ -105,7 +105,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 }
 
 /// Returns the heading and the tabs of a topic's views.
-pub(crate) fn head(request: &Request, name: &str) -> Markup {
+pub(crate) fn heading_and_tabs(request: &Request, name: &str) -> Markup {
     let action = |text, path| html::action(request, text, &html::url(path, &[("topic", name)]));
     let actions = html! {
         @if !is_protected_topic(name) {
@@ -119,7 +119,9 @@ pub(crate) fn head(request: &Request, name: &str) -> Markup {
         ("/topics/groups", "Groups"),
         ("/topics/configs", "Settings"),
     ];
-    tabs.extend(crate::registry::exists(&request.shared.parts).then_some(("/topics/schemas", "Schemas")));
+    tabs.extend(
+        crate::registry::exists(&request.shared.dependencies).then_some(("/topics/schemas", "Schemas")),
+    );
     html! { (html::heading(name, &actions)) (html::tabs(request, &tabs, &[("topic", name)])) }
 }
 
@@ -128,7 +130,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let client = request.client();
     let name = request.text("topic");
     let topic = cluster::topic(client, name).await?;
-    let (shown, pages) = html::paginate(request, topic.partitions.len());
+    let (page_range, pages) = html::paginate(request, topic.partitions.len());
     let resource = [Resource::new(ConfigScope::Topic, name)];
     let (reports, contents, config, states) = futures::join!(
         cluster::reports(client, section::TOPICS, Some(name)),
@@ -137,14 +139,14 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
         cluster::any_report(client, section::STATES),
     );
     let reports = reports?;
-    let used = uses(&reports).remove(name);
+    let used = usage_by_topic(&reports).remove(name);
     // Without an active controller, the metadata still lists dead brokers as leaders and in-sync replicas.
     let runs = |id| reports.by_node.contains_key(id);
     // Reassignments are only shown to users who have the permission to see the sizes.
-    let image = (!reports.denies(section::TOPICS)).then(|| request.shared.parts.image.get());
+    let image = (!reports.denies(section::TOPICS)).then(|| request.shared.dependencies.image.get());
     let is_new = |index, id| {
-        let known = image.as_ref().and_then(|image| image.partition(name, index));
-        known.is_some_and(|it| it.adding_replicas_catching_up().any(|new| new == id))
+        let partition = image.as_ref().and_then(|image| image.partition(name, index));
+        partition.is_some_and(|it| it.adding_replicas_catching_up().any(|new| new == id))
     };
     let state = states?.states.into_iter().find(|state| state.name == name).unwrap_or_default();
     let has = |condition, index: i32| state.with(condition).contains(&index);
@@ -155,7 +157,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     };
     let sizes: HashMap<i32, u64> = used.iter().flat_map(|used| used.partitions.iter().copied()).collect();
     let rows = html! {
-        @for one in &topic.partitions[shown] {
+        @for one in &topic.partitions[page_range] {
             @let range = contents.ranges.get(&TopicPartition::new(name, one.index));
             tr {
                 td.tight { a href=(html::url("/topics/records", &[("topic", name), ("partition", &one.index.to_string())])) { "Partition " (one.index) } }
@@ -183,7 +185,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
         (html::table("Partitions", &["Partition", "Leader", "Replicas", "#First offset", "#Next offset", "#On the leader's disk"], &rows))
         (pages)
     };
-    Reply::page(name, html! { (head(request, name)) (html::live(&live)) })
+    Reply::page(name, html! { (heading_and_tabs(request, name)) (html::live(&live)) })
 }
 
 /// Describes a topic's retention and compaction settings in a sentence.
@@ -204,17 +206,17 @@ pub(crate) async fn groups(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
     let topic = cluster::topic(request.client(), name).await?;
     let reports = cluster::reports(request.client(), section::GROUPS, None).await?;
-    let is_whole = topic
+    let is_complete = topic
         .partitions
         .iter()
         .all(|one| reports.by_node.get(&one.leader).is_some_and(|it| !it.lacks_groups));
-    let groups = Vec::from_iter(readers(&reports, name));
-    let (shown, pages) = html::paginate(request, groups.len());
+    let groups = Vec::from_iter(group_lags(&reports, name));
+    let (page_range, pages) = html::paginate(request, groups.len());
     let rows = html! {
-        @for (id, lag) in &groups[shown] {
+        @for (id, lag) in &groups[page_range] {
             tr {
                 td.fill { (html::group_link(id)) }
-                td.n { @if !is_whole { "≥ " } (number(lag)) }
+                td.n { @if !is_complete { "≥ " } (number(lag)) }
                 td.n { @if request.may_change() {
                     a href=(html::url("/groups/delete-offsets", &[("group", id), ("topic", name)])) { "Delete offsets" }
                 } }
@@ -222,9 +224,9 @@ pub(crate) async fn groups(request: &Request) -> Result<Reply> {
         }
     };
     let live = html! {
-        (unknown_readers(&reports, name))
+        (unknown_groups_warning(&reports, name))
         @if groups.is_empty() { (html::empty("No group that you may see has offsets in this topic.")) }
         @else { (html::table("Groups", &["Group", "#Lag here", "_Action"], &rows)) (pages) }
     };
-    Reply::page(format!("Groups of {name}"), html! { (head(request, name)) (html::live(&live)) })
+    Reply::page(format!("Groups of {name}"), html! { (heading_and_tabs(request, name)) (html::live(&live)) })
 }

@@ -23,11 +23,13 @@ const HANGING_MS: i64 = 15 * 60_000;
 const NO_ANSWER: &str = "A coordinator does not answer, so the transaction may not be hanging. Retry later.";
 
 /// Requests the transactions that have not ended yet from all coordinators.
-async fn open(client: &Client) -> Result<BrokerResponses<Vec<Listing>>> {
+async fn list_open(client: &Client) -> Result<BrokerResponses<Vec<Listing>>> {
     let states = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
     let request = |_| ListTransactionsRequest::default().with_state_filters(states.map(text).into());
-    cluster::ask_all(client, request, |answer| (answer.error_code == 0).then_some(answer.transaction_states))
-        .await
+    cluster::query_all_brokers(client, request, |answer| {
+        (answer.error_code == 0).then_some(answer.transaction_states)
+    })
+    .await
 }
 
 /// Returns the old open transactions of a partition whose coordinators do not know them.
@@ -37,18 +39,20 @@ async fn hanging(request: &Request, at: &TopicPartition) -> Result<Vec<OpenTrans
     let old = producers.filter(|it| is_overdue(it, request.now(), HANGING_MS));
     let mut old = old.map(|it| (at.clone(), it)).collect();
     // ACLs may hide a transactional id from the user or from the node, so the check runs as both.
-    drop_known(client, &mut old).await?;
+    drop_known_to_coordinators(client, &mut old).await?;
     // An error of the node's client is not shown, because it may name an id that the user may not see.
-    drop_known(&request.client_of_node(), &mut old).await.map_err(|_| PageError::busy(NO_ANSWER))?;
+    drop_known_to_coordinators(&request.client_of_node(), &mut old)
+        .await
+        .map_err(|_| PageError::busy(NO_ANSWER))?;
     Ok(old)
 }
 
 /// Removes the producers whose coordinators know their transactions in a partition.
-async fn drop_known(client: &Client, old: &mut Vec<OpenTransaction>) -> Result<()> {
+async fn drop_known_to_coordinators(client: &Client, old: &mut Vec<OpenTransaction>) -> Result<()> {
     if old.is_empty() {
         return Ok(());
     }
-    let listed = open(client).await?;
+    let listed = list_open(client).await?;
     // A coordinator that is down may be about to commit the transaction.
     if listed.missing().next().is_some() {
         return Err(PageError::busy(NO_ANSWER));
@@ -58,13 +62,13 @@ async fn drop_known(client: &Client, old: &mut Vec<OpenTransaction>) -> Result<(
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let client = request.client();
-    let listed = open(client).await?;
+    let listed = list_open(client).await?;
     let reports = cluster::reports(client, section::OPEN_TRANSACTIONS, None).await?;
     let mut ids: Vec<&str> =
         listed.all().flatten().map(|listing| listing.transactional_id.as_str()).collect();
     ids.sort_unstable();
-    let (shown, pages) = html::paginate(request, ids.len());
-    let states = join_all(ids[shown].iter().map(|id| client.transaction(id))).await;
+    let (page_range, pages) = html::paginate(request, ids.len());
+    let states = join_all(ids[page_range].iter().map(|id| client.transaction(id))).await;
     let rows = html! {
         @for (_, state) in states.iter().flatten() {
             @let id = state.transactional_id.as_str();
@@ -100,13 +104,13 @@ async fn all_hanging(request: &Request, open_transactions: Vec<TopicPartition>) 
         request.client().producers(&open_transactions, None).await
     };
     let is_old = |it| is_overdue(it, request.now(), HANGING_MS);
-    let mut found = Vec::new();
+    let mut hanging_transactions = Vec::new();
     for (at, _) in producers.iter().flatten().filter(|(_, all)| all.iter().any(is_old)).take(ROWS) {
-        found.extend(hanging(request, at).await.into_iter().flatten());
+        hanging_transactions.extend(hanging(request, at).await.into_iter().flatten());
     }
     html! {
         @if let Err(error) = &producers { p.hint { "The search for hanging transactions has failed. " (PageError::from(error.clone()).text) } }
-        @for (at, producer) in found {
+        @for (at, producer) in hanging_transactions {
             @let index = at.partition.to_string();
             @let start = producer.current_txn_start_offset;
             (html::alert(Tone::Bad, &html! {
@@ -140,7 +144,7 @@ pub(crate) async fn abort(request: &Request) -> Result<Reply> {
     }
     let at = TopicPartition::new(request.text("topic"), request.required("partition")?);
     let start = request.required::<i64>("offset")?;
-    let place = [
+    let arguments = [
         "abort",
         "--topic",
         &at.topic,
@@ -152,7 +156,7 @@ pub(crate) async fn abort(request: &Request) -> Result<Reply> {
     let change = Change {
         title: format!("Abort the hanging transaction in {at}"),
         fields: html! { p { "Consumers with read_committed will skip its records from offset " (start) " on, and continue after them." } },
-        command: request.command("kafka-transactions", &place),
+        command: request.command("kafka-transactions", &arguments),
         confirm: Some(at.to_string()),
         success_message: format!("Aborted the transaction at offset {start} of {at}."),
         ..change

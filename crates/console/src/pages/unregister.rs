@@ -30,7 +30,7 @@ pub(crate) async fn offer(request: &Request) -> Result<Reply> {
         if !Diagnosis::of_service(&snapshot)
             .cluster
             .iter()
-            .any(|it| it.step == Some(SuggestedAction::Unregister(id)))
+            .any(|it| it.action == Some(SuggestedAction::Unregister(id)))
         {
             let text =
                 format!("Broker {id} is not known to be down and without replicas. Drain it, and stop it.");

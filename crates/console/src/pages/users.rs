@@ -38,9 +38,9 @@ async fn describe(client: &Client) -> Result<Vec<(String, &'static str)>> {
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let users = describe(request.client()).await;
     let all = users.as_deref().unwrap_or_default();
-    let (shown, pages) = html::paginate(request, all.len());
+    let (page_range, pages) = html::paginate(request, all.len());
     let rows = html! {
-        @for (user, mechanism) in &all[shown] {
+        @for (user, mechanism) in &all[page_range] {
             @let url = |path| html::url(path, &[("user", user), ("mechanism", mechanism)]);
             tr {
                 td.name { (user) }
@@ -93,7 +93,8 @@ pub(crate) async fn set(request: &Request) -> Result<Reply> {
                 .param("password")
                 .filter(|it| !it.is_empty())
                 .ok_or_else(|| PageError::invalid("Enter a password."))?;
-            let salt: String = (0..2).map(|_| format!("{:016x}", (request.shared.parts.random)())).collect();
+            let salt: String =
+                (0..2).map(|_| format!("{:016x}", (request.shared.dependencies.random)())).collect();
             let salted = hash.salted_password(password, salt.as_bytes(), MIN_ITERATIONS);
             let credential =
                 ScramCredentialUpsertion::default().with_name(text(user)).with_mechanism(hash.id());

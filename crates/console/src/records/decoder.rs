@@ -86,11 +86,11 @@ pub(crate) struct Decoder<'a> {
     /// Together with a schema id, they form the keys of the schema cache.
     scopes: [u64; 2],
     /// The error of each failed lookup, for keys and for values.
-    failed: RefCell<[BTreeMap<SchemaId, String>; 2]>,
+    failed_lookups: RefCell<[BTreeMap<SchemaId, String>; 2]>,
     /// The first decoding error, for keys and for values.
-    faults: RefCell<[Option<String>; 2]>,
+    decode_errors: RefCell<[Option<String>; 2]>,
     /// Serializes lookups, because the partitions of a page usually need the same schema.
-    turn: Mutex<()>,
+    lookup_lock: Mutex<()>,
 }
 
 impl<'a> Decoder<'a> {
@@ -113,9 +113,9 @@ impl<'a> Decoder<'a> {
             registry: Registry::of(request)?,
             began: Instant::now(),
             scopes: KeyOrValue::BOTH.map(scope),
-            failed: RefCell::default(),
-            faults: RefCell::default(),
-            turn: Mutex::new(()),
+            failed_lookups: RefCell::default(),
+            decode_errors: RefCell::default(),
+            lookup_lock: Mutex::new(()),
         })
     }
 
@@ -127,7 +127,7 @@ impl<'a> Decoder<'a> {
         if let Some(schema) = cache.get(&key, self.began) {
             return Some(Ok(schema));
         }
-        let failed = &self.failed.borrow()[part as usize];
+        let failed = &self.failed_lookups.borrow()[part as usize];
         Some(Err(match failed.get(&id) {
             Some(reason) => reason.clone(),
             None if cache.has_timed_out(self.began) => "The schema registry does not answer in time.".into(),
@@ -139,7 +139,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Returns the record's schema ids that need a lookup, or `None` if there are none.
-    pub(super) fn unknown(&self, record: &RecordView<'_>) -> Option<UnknownSchemaIds> {
+    pub(super) fn unknown_schema_ids(&self, record: &RecordView<'_>) -> Option<UnknownSchemaIds> {
         let unknown = |part: KeyOrValue| {
             part.envelope(record).map(|it| it.id).filter(|id| self.schema(part, *id).is_none())
         };
@@ -149,7 +149,7 @@ impl<'a> Decoder<'a> {
     /// Loads schemas from the registry. The value's comes first, because a binary key may only appear to have
     /// an id.
     pub(super) async fn load(&self, ids: UnknownSchemaIds) {
-        let _turn = self.turn.lock().await;
+        let _guard = self.lookup_lock.lock().await;
         for part in [KeyOrValue::Value, KeyOrValue::Key] {
             let Some(id) = ids[part as usize].filter(|id| self.schema(part, *id).is_none()) else { continue };
             let subject = part.subject(self.topic);
@@ -162,7 +162,7 @@ impl<'a> Decoder<'a> {
                     if error.status == StatusCode::GATEWAY_TIMEOUT {
                         cache.record_timeout();
                     }
-                    self.failed.borrow_mut()[part as usize]
+                    self.failed_lookups.borrow_mut()[part as usize]
                         .insert(id, format!("{:.MAX_MESSAGE$}", error.text));
                 }
             }
@@ -181,15 +181,15 @@ impl<'a> Decoder<'a> {
             decoded.map_err(|why| format!("The bytes do not match the schema {}. {why}", id_text(data.id)))
         });
         if let Err(reason) = &decoded {
-            self.faults.borrow_mut()[part as usize].get_or_insert_with(|| reason.clone());
+            self.decode_errors.borrow_mut()[part as usize].get_or_insert_with(|| reason.clone());
         }
         decoded.map(|(json, message)| Decoded { json: without_controls(json), message })
     }
 
     /// Returns the first decoding error for keys and the first for values, if there were any.
-    pub(crate) fn faults(&self) -> Vec<(KeyOrValue, String)> {
-        let faults = KeyOrValue::BOTH.into_iter().zip(self.faults.borrow().clone());
-        faults.filter_map(|(part, reason)| Some((part, reason?))).collect()
+    pub(crate) fn decode_errors(&self) -> Vec<(KeyOrValue, String)> {
+        let errors = KeyOrValue::BOTH.into_iter().zip(self.decode_errors.borrow().clone());
+        errors.filter_map(|(part, reason)| Some((part, reason?))).collect()
     }
 }
 

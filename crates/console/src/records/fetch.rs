@@ -87,10 +87,11 @@ impl PartitionSource<'_> {
         loop {
             let mut unknown = None;
             let mut each = |item: &ScannedRecord<'_>| {
-                let may_wait = loads < MAX_LOADS || item.offset > offsets.start;
-                let both = if may_wait { self.decoder.zip(item.record) } else { None };
-                unknown = both
-                    .and_then(|(decoder, record)| Some((decoder, decoder.unknown(&record)?, item.offset)));
+                let may_load = loads < MAX_LOADS || item.offset > offsets.start;
+                let both = if may_load { self.decoder.zip(item.record) } else { None };
+                unknown = both.and_then(|(decoder, record)| {
+                    Some((decoder, decoder.unknown_schema_ids(&record)?, item.offset))
+                });
                 unknown.is_none() && each(item)
             };
             let reached = self.scan_bytes(offsets.clone(), &mut each).await?;
@@ -111,22 +112,22 @@ impl PartitionSource<'_> {
         while !offsets.is_empty() {
             let bytes = (offsets.end - offsets.start).saturating_mul(1024).clamp(MIN_BYTES, MAX_BYTES);
             let before = offsets.start;
-            let goes_on = match self.records(before, bytes as i32).await {
+            let should_continue = match self.records(before, bytes as i32).await {
                 Ok(data) if before >= data.high_watermark => return Ok(None),
                 Ok(data) => self.pass(&data, &mut offsets, each)?,
                 Err(Error::TooLong { bytes, head }) => {
-                    let goes_on = scan_skipped(bytes, &head, &mut offsets, &mut |found| match found {
+                    let should_continue = scan_skipped(bytes, &head, &mut offsets, &mut |item| match item {
                         ScanItem::TooLarge { offset, timestamp, bytes } => {
                             each(&ScannedRecord::too_large(offset, timestamp, bytes))
                         }
                         ScanItem::Record(_) | ScanItem::Earlier { .. } => true,
                     });
-                    offsets.start += i64::from(!goes_on);
-                    goes_on
+                    offsets.start += i64::from(!should_continue);
+                    should_continue
                 }
                 Err(error) => return Err(explain(error, before)),
             };
-            if !goes_on {
+            if !should_continue {
                 break;
             }
             if offsets.start == before {
@@ -204,7 +205,7 @@ impl PartitionSource<'_> {
         each: &mut RecordVisitor<'_>,
     ) -> Result<bool> {
         let mut earlier = 0;
-        let mut pass = |found: ScanItem<'_>| match found {
+        let mut pass = |item: ScanItem<'_>| match item {
             _ if self.request.is_abandoned() => false,
             ScanItem::Earlier { bytes } => {
                 earlier += bytes + RECORD_COST;
@@ -239,10 +240,10 @@ impl PartitionSource<'_> {
         ) {
             _ if self.request.is_abandoned() => Err(PageError::busy("The connection has ended.")),
             _ if earlier > MAX_EARLIER_BYTES => Err(self.too_large(offsets.start)),
-            Ok(goes_on) => {
+            Ok(should_continue) => {
                 // The record at which `each` ended the read has been consumed too.
-                offsets.start += i64::from(!goes_on);
-                Ok(goes_on)
+                offsets.start += i64::from(!should_continue);
+                Ok(should_continue)
             }
             Err(error) => Err(PageError::invalid(format!(
                 "Offset {} cannot be read: {error}. Begin at a later one.",

@@ -48,7 +48,7 @@ impl RecordFilter {
         })
     }
 
-    pub(crate) fn is_all(&self) -> bool {
+    pub(crate) fn matches_everything(&self) -> bool {
         self.needles.is_empty() && self.conditions.is_empty()
     }
 
@@ -155,16 +155,16 @@ impl Condition {
     /// True if a field's JSON token meets the condition. An unquoted number in the condition is compared
     /// numerically, even if the field is a string that contains a number.
     fn holds(&self, kind: TokenKind, token: &str) -> bool {
-        let found = json::unquoted(token).unwrap_or(token.into());
-        let as_numbers = if self.is_text { None } else { compare_numbers(&found, &self.value) };
+        let field_value = json::unquoted(token).unwrap_or(token.into());
+        let as_numbers = if self.is_text { None } else { compare_numbers(&field_value, &self.value) };
         let order = as_numbers.or_else(|| match kind {
             TokenKind::Text if self.is_text || self.value.parse::<f64>().is_err() => {
-                Some((*found).cmp(&self.value))
+                Some((*field_value).cmp(&self.value))
             }
-            _ => (!self.is_text && found == self.value).then_some(Ordering::Equal),
+            _ => (!self.is_text && field_value == self.value).then_some(Ordering::Equal),
         });
         match self.operator {
-            "~" => found.contains(&self.value),
+            "~" => field_value.contains(&self.value),
             "!=" => order != Some(Ordering::Equal),
             "<" => order.is_some_and(Ordering::is_lt),
             "<=" => order.is_some_and(Ordering::is_le),

@@ -57,12 +57,12 @@ pub(crate) fn as_text(bytes: &[u8], is_truncated: bool) -> Option<&str> {
     (!text.contains(|c: char| c.is_control() && !c.is_ascii_whitespace())).then_some(text)
 }
 
-/// Pretty-prints JSON, and returns any other text unchanged. The result is truncated after `room` bytes.
-pub(crate) fn indented(text: &str, room: usize) -> String {
+/// Pretty-prints JSON, and returns any other text unchanged. The result is truncated after `max_bytes` bytes.
+pub(crate) fn indented(text: &str, max_bytes: usize) -> String {
     let mut out = String::new();
     let mut add = |piece: &str| {
-        out += &piece[..piece.ceil_char_boundary(room - out.len())];
-        out.len() < room
+        out += &piece[..piece.ceil_char_boundary(max_bytes - out.len())];
+        out.len() < max_bytes
     };
     let _ = if json::is_valid(text) {
         json::indented_tokens(text).all(|(_, token)| add(token))
@@ -80,13 +80,13 @@ pub(crate) struct RenderedBytes {
 }
 
 impl RenderedBytes {
-    /// Renders at most about `room` bytes of HTML. The format is detected automatically, unless `wanted` is
-    /// `text` or `hex`.
-    pub(crate) fn of(all: &[u8], wanted: &str, room: usize) -> Self {
+    /// Renders at most about `max_bytes` bytes of HTML. The format is detected automatically, unless
+    /// `requested_format` is `text` or `hex`.
+    pub(crate) fn of(all: &[u8], requested_format: &str, max_bytes: usize) -> Self {
         let bytes = &all[..all.len().min(MAX_SHOWN)];
         let is_long = all.len() > MAX_SHOWN;
-        let mut out = Printer::new(room);
-        let format = match (wanted, as_text(bytes, is_long)) {
+        let mut out = Printer::new(max_bytes);
+        let format = match (requested_format, as_text(bytes, is_long)) {
             ("text", _) => "text",
             ("hex", _) | (_, None) => "hex",
             _ if str::from_utf8(all).is_ok_and(json::is_valid) => "JSON",
@@ -104,18 +104,18 @@ impl RenderedBytes {
 /// Writes escaped text until its size limit is reached.
 struct Printer {
     html: String,
-    room: usize,
+    max_bytes: usize,
     is_truncated: bool,
 }
 
 impl Printer {
-    fn new(room: usize) -> Self {
-        Self { html: String::new(), room, is_truncated: false }
+    fn new(max_bytes: usize) -> Self {
+        Self { html: String::new(), max_bytes, is_truncated: false }
     }
 
     fn text(&mut self, text: &str) {
         for c in text.chars() {
-            if self.html.len() >= self.room {
+            if self.html.len() >= self.max_bytes {
                 return self.is_truncated = true;
             }
             c.render_to(&mut self.html);

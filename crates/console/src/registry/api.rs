@@ -121,7 +121,7 @@ impl Registry<'_> {
         let limit = (self.max_items() + 1).to_string();
         let mut query = vec![("limit", limit.as_str())];
         query.extend(prefix.map(|prefix| ("subjectPrefix", prefix)));
-        let body = self.check_item_count(self.ask(&url("/subjects", &query), None).await?)?;
+        let body = self.check_item_count(self.send(&url("/subjects", &query), None).await?)?;
         let mut names: Vec<String> = parse(&body)?;
         names.retain(|name| name.len() <= MAX_NAME && self.may_read(name));
         let order = |name: &str| context_of(name) != ".";
@@ -146,45 +146,46 @@ impl Registry<'_> {
     /// schema that the user may read.
     pub(super) async fn any_version(&self, subject: &str, number: Option<i32>) -> Result<Version> {
         let which = number.map_or("latest".into(), |number| format!("{number}?deleted=true"));
-        let mut found = self.stored(&format!("/subjects/{}/versions/{which}", segment(subject))).await?;
-        if found.at.subject.is_empty() {
-            found.at.subject = subject.into();
+        let mut version = self.stored(&format!("/subjects/{}/versions/{which}", segment(subject))).await?;
+        if version.at.subject.is_empty() {
+            version.at.subject = subject.into();
         }
-        Ok(found)
+        Ok(version)
     }
 
     /// Fetches a stored schema, and rejects one with too many references or overlong names.
     async fn stored(&self, path: &str) -> Result<Version> {
-        let body = self.ask(path, None).await?;
-        let found = Version { at: parse(&body)?, schema: parse(&body)? };
-        let references = found.schema.references();
+        let body = self.send(path, None).await?;
+        let version = Version { at: parse(&body)?, schema: parse(&body)? };
+        let references = version.schema.references();
         let names = references.iter().flat_map(|it| [&it.name, &it.subject]);
-        let names = names.chain([&found.at.subject]).chain(&found.at.guid).chain(&found.schema.format);
+        let names = names.chain([&version.at.subject]).chain(&version.at.guid).chain(&version.schema.format);
         let longest = names.map(String::len).max();
         if references.len() > MAX_REFERENCES || longest > Some(MAX_NAME) {
             return Err(malformed());
         }
-        Ok(found)
+        Ok(version)
     }
 
     /// Returns the schema of a record. `subject` selects the context of an id, as in the deserializers.
     pub(crate) async fn by_id(&self, id: SchemaId, subject: &str) -> Result<Version> {
-        let known =
+        let readable_subject =
             if self.enforces_acls() { Some(self.find_version(id, subject).await?.subject) } else { None };
         let path = match id {
-            SchemaId::Id(id) => {
-                url(&format!("/schemas/ids/{id}"), &[("subject", known.as_deref().unwrap_or(subject))])
-            }
+            SchemaId::Id(id) => url(
+                &format!("/schemas/ids/{id}"),
+                &[("subject", readable_subject.as_deref().unwrap_or(subject))],
+            ),
             SchemaId::Guid(_) => format!("/schemas/guids/{}", id_text(id)),
         };
-        let mut found = self.stored(&path).await?;
+        let mut version = self.stored(&path).await?;
         // The subject is needed because references are resolved in its context.
-        if let Some(known) = known {
-            found.at.subject = known;
-        } else if found.at.subject.is_empty() && !found.schema.references().is_empty() {
-            found.at.subject = self.find_version(id, subject).await?.subject;
+        if let Some(readable_subject) = readable_subject {
+            version.at.subject = readable_subject;
+        } else if version.at.subject.is_empty() && !version.schema.references().is_empty() {
+            version.at.subject = self.find_version(id, subject).await?.subject;
         }
-        Ok(found)
+        Ok(version)
     }
 
     /// Returns a version with this schema that the user may read, preferring one of `subject`.
@@ -197,7 +198,7 @@ impl Registry<'_> {
         // A hidden schema must look like an unknown one.
         let unknown = || PageError::missing(format!("Schema {} not found.", id_text(id)));
         let hide = |error: PageError| if error.status == StatusCode::NOT_FOUND { unknown() } else { error };
-        let places = match id {
+        let ids_with_scopes = match id {
             SchemaId::Id(id) => vec![(id, subject.to_owned())],
             SchemaId::Guid(_) => {
                 let path = format!("/schemas/guids/{}/ids", id_text(id));
@@ -205,7 +206,7 @@ impl Registry<'_> {
                 all.iter().take(MAX_CONTEXTS).map(|it| (it.id, format!(":{}:", it.context))).collect()
             }
         };
-        for (id, scope) in places {
+        for (id, scope) in ids_with_scopes {
             let path =
                 url(&format!("/schemas/ids/{id}/versions"), &[("subject", &scope), ("deleted", "true")]);
             let mut uses: Vec<SubjectVersion> = self.get(&path).await.map_err(hide)?;
@@ -235,9 +236,9 @@ impl Registry<'_> {
             return Ok(());
         }
         let latest = self.version(subject, None).await;
-        let known = latest.map_or_else(|_| Vec::new(), |it| it.schema.references_of(&it.at.subject));
+        let existing = latest.map_or_else(|_| Vec::new(), |it| it.schema.references_of(&it.at.subject));
         for new in draft.references_of(subject.target.as_ref().unwrap_or(&subject.name)) {
-            if !known.iter().any(|old| old.subject == new.subject && old.version == new.version) {
+            if !existing.iter().any(|old| old.subject == new.subject && old.version == new.version) {
                 self.authorize_subject(&new.subject).await?;
             }
         }
@@ -252,7 +253,7 @@ impl Registry<'_> {
     ) -> Result<CompatibilityResult> {
         self.check_references(subject, draft).await?;
         let path = format!("/compatibility{}?verbose=true", subject.versions_path());
-        parse(&self.check_item_count(self.ask(&path, Some(draft.body())).await?)?)
+        parse(&self.check_item_count(self.send(&path, Some(draft.body())).await?)?)
     }
 
     /// Registers a schema, and returns its id.
@@ -263,8 +264,8 @@ impl Registry<'_> {
         }
         self.require_writing(subject)?;
         self.check_references(subject, draft).await?;
-        let answer = self.ask(&subject.versions_path(), Some(draft.body())).await;
-        answer.and_then(|body| parse(&body)).map(|Registered { id }| id).map_err(|mut error| {
+        let response = self.send(&subject.versions_path(), Some(draft.body())).await;
+        response.and_then(|body| parse(&body)).map(|Registered { id }| id).map_err(|mut error| {
             if error.status.is_server_error() || error.status == StatusCode::PAYLOAD_TOO_LARGE {
                 error.text += " The schema may or may not be registered.";
                 audit_failure(self.request, &format!("Register a schema in {}", subject.name), &error);

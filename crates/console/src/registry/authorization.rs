@@ -70,9 +70,10 @@ impl Registry<'_> {
         let name = qualify(".", name);
         // Prevents path traversal through `.` and `..`. A proxy may also decode the escaped slashes in a
         // name.
-        let is_step = |part: &str| matches!(part, "." | "..");
-        let leaves = is_step(&name) || (self.enforces_acls() && name.split(['/', '\\']).any(is_step));
-        if name.is_empty() || name.len() > MAX_NAME || leaves {
+        let is_dot_segment = |part: &str| matches!(part, "." | "..");
+        let is_traversal =
+            is_dot_segment(&name) || (self.enforces_acls() && name.split(['/', '\\']).any(is_dot_segment));
+        if name.is_empty() || name.len() > MAX_NAME || is_traversal {
             return Err(PageError::invalid("Enter the name of a subject, such as orders-value."));
         }
         self.require(Operation::Describe, &name)?;

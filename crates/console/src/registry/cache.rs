@@ -23,12 +23,12 @@ pub(crate) struct Cache {
     schemas: BTreeMap<Key, (Instant, Arc<Schema>)>,
     max_bytes: usize,
     /// When a request to the registry last timed out.
-    silence: Option<Instant>,
+    last_timeout: Option<Instant>,
 }
 
 impl Cache {
     pub(crate) fn new(max_bytes: usize) -> Self {
-        Self { schemas: BTreeMap::new(), max_bytes: max_bytes.max(MIN_BYTES), silence: None }
+        Self { schemas: BTreeMap::new(), max_bytes: max_bytes.max(MIN_BYTES), last_timeout: None }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -55,12 +55,12 @@ impl Cache {
     }
 
     pub(crate) fn record_timeout(&mut self) {
-        self.silence = Some(Instant::now());
+        self.last_timeout = Some(Instant::now());
     }
 
     /// True if a request to the registry timed out shortly before `at`, or at any time since.
     pub(crate) fn has_timed_out(&self, at: Instant) -> bool {
-        self.silence.is_some_and(|since| at < since + PAUSE)
+        self.last_timeout.is_some_and(|since| at < since + PAUSE)
     }
 }
 

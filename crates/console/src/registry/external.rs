@@ -26,11 +26,16 @@ impl ExternalClient {
 
     /// Returns the credentials in Base64, as they appear in the `Authorization` header.
     pub(super) fn encoded_user_info(&self) -> Option<String> {
-        self.config.login.as_ref().map(|login| BASE64_STANDARD.encode(&login.0))
+        self.config.credentials.as_ref().map(|login| BASE64_STANDARD.encode(&login.0))
     }
 
     /// Sends a GET, or a POST with `body`. Returns the status and the body, and follows no redirect.
-    pub(super) async fn ask(&self, path: &str, body: Option<String>, limit: usize) -> Result<(u16, Vec<u8>)> {
+    pub(super) async fn send(
+        &self,
+        path: &str,
+        body: Option<String>,
+        limit: usize,
+    ) -> Result<(u16, Vec<u8>)> {
         let ExternalRegistry { address, tls, .. } = &self.config;
         let failed =
             |why| unavailable(format!("The schema registry at {} is not reachable: {why}.", self.url()));

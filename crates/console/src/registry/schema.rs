@@ -98,9 +98,9 @@ impl Schema {
         if !self.has_messages {
             return Ok((self.converter.to_json(&[], data.payload, max)?, None));
         }
-        let mut room = [0; MAX_DEPTH];
+        let mut index_buffer = [0; MAX_DEPTH];
         let malformed = || Invalid("The indexes of the Protobuf message are malformed.".into());
-        let (message, payload) = data.message(&mut room).ok_or_else(malformed)?;
+        let (message, payload) = data.message(&mut index_buffer).ok_or_else(malformed)?;
         Ok((self.converter.to_json(message, payload, max)?, self.converter.name(message)))
     }
 
@@ -115,23 +115,25 @@ impl Schema {
         Ok((indexes, payload))
     }
 
-    /// Returns the indexes of the outermost message whose name is `wanted`, or else ends with it.
-    fn find(&self, wanted: &str) -> Result<Vec<usize>, Invalid> {
+    /// Returns the indexes of the outermost message whose name is `message_name`, or else ends with it.
+    fn find(&self, message_name: &str) -> Result<Vec<usize>, Invalid> {
         let mut all: Vec<(String, Vec<usize>)> = Vec::new();
         let mut outer = Vec::new();
         for next in 0.. {
-            let inner = (0..).map(|index| [&outer[..], &[index]].concat());
-            let inner = inner.map_while(|indexes| Some((self.converter.name(&indexes)?, indexes)));
-            all.extend(inner.take(MAX_MESSAGES - all.len()));
+            let nested = (0..).map(|index| [&outer[..], &[index]].concat());
+            let nested = nested.map_while(|indexes| Some((self.converter.name(&indexes)?, indexes)));
+            all.extend(nested.take(MAX_MESSAGES - all.len()));
             let Some((_, indexes)) = all.get(next) else { break };
             outer.clone_from(indexes);
         }
-        let ending = format!(".{wanted}");
-        let found =
-            all.iter().find(|it| it.0 == wanted).or_else(|| all.iter().find(|it| it.0.ends_with(&ending)));
+        let ending = format!(".{message_name}");
+        let found = all
+            .iter()
+            .find(|it| it.0 == message_name)
+            .or_else(|| all.iter().find(|it| it.0.ends_with(&ending)));
         found.map(|it| it.1.clone()).ok_or_else(|| {
             let names = html::list(all.iter().map(|it| &it.0));
-            Invalid(format!("The schema has no message {wanted:.200}. Choose from {names}."))
+            Invalid(format!("The schema has no message {message_name:.200}. Choose from {names}."))
         })
     }
 }
@@ -144,7 +146,7 @@ impl Registry<'_> {
         let mut names = BTreeSet::new();
         // The stack of a depth-first traversal: each schema with the references that it still has to fetch.
         let mut path = vec![(None, root.schema.references_of(&root.at.subject).into_iter())];
-        let mut found: Vec<(String, String)> = Vec::new();
+        let mut fetched: Vec<(String, String)> = Vec::new();
         while let Some((own, waiting)) = path.last_mut() {
             if bytes > limit || names.len() > MAX_REFERENCES {
                 return Err(PageError::invalid(format!(
@@ -162,12 +164,12 @@ impl Registry<'_> {
                 }
                 Some(_) => {}
                 None => {
-                    found.extend(own.take());
+                    fetched.extend(own.take());
                     path.pop();
                 }
             }
         }
-        let references: Vec<_> = found.iter().map(|(name, text)| SchemaReference { name, text }).collect();
+        let references: Vec<_> = fetched.iter().map(|(name, text)| SchemaReference { name, text }).collect();
         Schema::parse(root.schema.format(), &root.schema.text, &references)
             .map_err(|why| PageError::invalid(format!("The schema cannot be parsed. {why}")))
     }

@@ -34,7 +34,7 @@ const MAX_SIZES: usize = 256;
 /// Maximum wait for other pages to release memory. After that, the request is rejected.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum time that a very large page waits for its turn behind other such pages.
-const TURN_TIMEOUT: Duration = Duration::from_secs(12);
+const EXCLUSIVE_TIMEOUT: Duration = Duration::from_secs(12);
 
 type Refusal = (StatusCode, &'static str);
 
@@ -44,7 +44,7 @@ const BUSY: Refusal =
 /// Tracks the pages that read a lot of metadata or many offsets.
 #[derive(Default)]
 pub(crate) struct LargePages {
-    turn: Arc<Mutex<()>>,
+    exclusive_lock: Arc<Mutex<()>>,
     /// The bytes that each of these pages needed last time, keyed by a hash of the request, so that the next
     /// request can skip the attempt with the small limit.
     sizes: parking_lot::Mutex<BTreeMap<u64, usize>>,
@@ -65,9 +65,9 @@ impl LargePages {
 
 /// The resources granted to one attempt to render a page.
 struct Grant {
-    share: Option<Reservation>,
-    turn: Option<OwnedMutexGuard<()>>,
-    intake: Arc<ResponseBudget>,
+    reservation: Option<Reservation>,
+    exclusive_guard: Option<OwnedMutexGuard<()>>,
+    response_budget: Arc<ResponseBudget>,
 }
 
 /// Runs a page, restarting it until it has enough memory. `upload` is the reservation that was made for a
@@ -87,15 +87,15 @@ pub(super) async fn run(
     let mut expected = shared.large_pages.sizes.lock().get(&key).copied().unwrap_or(0);
     loop {
         let grant = grant(&request, upload.take(), expected).await?;
-        let intake = grant.intake.clone();
+        let response_budget = grant.response_budget.clone();
         let response = attempt(page, &request, grant).await;
-        let has_refused = intake.has_refused();
-        expected = intake.wanted();
+        let has_refused = response_budget.has_refused();
+        expected = response_budget.needed_bytes();
         if !request.is_change() {
             shared.large_pages.remember(key, expected);
         }
         if !has_refused {
-            shared.parts.counts.pages.add(1);
+            shared.dependencies.counts.pages.add(1);
             let stopping =
                 (StatusCode::SERVICE_UNAVAILABLE, "This node is stopping. Use the console of another one.");
             return Ok(response.unwrap_or_else(|| stopping.into_response()));
@@ -107,49 +107,65 @@ pub(super) async fn run(
 async fn grant(request: &Request, upload: Option<Reservation>, expected: usize) -> Result<Grant, Refusal> {
     let shared = &request.shared;
     let medium = shared.memory.page_limit / 6;
-    let (reserved, limit, turn) = if expected <= SMALL_PAGE || upload.is_some() {
+    let (reserved, limit, exclusive_guard) = if expected <= SMALL_PAGE || upload.is_some() {
         (0, SMALL_PAGE, None)
     } else if expected <= medium {
         (medium, medium, None)
     } else {
-        let turn = timeout(TURN_TIMEOUT, shared.large_pages.turn.clone().lock_owned()).await;
-        (shared.memory.page_limit / 2, usize::MAX, Some(turn.map_err(|_| BUSY)?))
+        let exclusive_guard =
+            timeout(EXCLUSIVE_TIMEOUT, shared.large_pages.exclusive_lock.clone().lock_owned()).await;
+        (shared.memory.page_limit / 2, usize::MAX, Some(exclusive_guard.map_err(|_| BUSY)?))
     };
     // These requests get no limit, because they cannot be restarted: a change must not run twice, and a large
     // form cannot release its reservation.
     let limit = if request.is_change() || upload.is_some() { usize::MAX } else { limit };
-    let share = match (upload, reserved + bytes_for_records(request).unwrap_or(0)) {
+    let reservation = match (upload, reserved + bytes_for_records(request).unwrap_or(0)) {
         (None, bytes @ 1..) => Some(reserve(shared, bytes).await?),
         (upload, _) => upload,
     };
-    Ok(Grant { share, turn, intake: ResponseBudget::new(shared.memory.intakes.clone(), reserved, limit) })
+    Ok(Grant {
+        reservation,
+        exclusive_guard,
+        response_budget: ResponseBudget::new(
+            shared.memory.unreserved_response_bytes.clone(),
+            reserved,
+            limit,
+        ),
+    })
 }
 
 /// Renders the page once. Returns `None` if it was canceled.
-async fn attempt(page: Page, request: &Request, Grant { share, turn, intake }: Grant) -> Option<Response> {
-    let place = request.shared.pages.clone().acquire_owned().await;
+async fn attempt(
+    page: Page,
+    request: &Request,
+    Grant { reservation, exclusive_guard, response_budget }: Grant,
+) -> Option<Response> {
+    let page_permit = request.shared.page_slots.clone().acquire_owned().await;
     // Even a page without a reservation waits while the pages' memory is over its limit.
     request.shared.memory.make_room(0).await;
     // Closing the connection drops this future and with it the receiver, which marks the request as
     // abandoned.
     let (connection, _is_open) = watch::channel(());
-    let request = request.begin(connection, intake.clone());
-    let has_share = share.is_some();
+    let request = request.begin(connection, response_budget.clone());
+    let has_reservation = reservation.is_some();
     // Rendering can take long enough to block a runtime worker.
     let rendered = tokio::task::spawn_blocking(move || {
         let work = async move |request: &Request| {
-            let _held = (place, share, turn);
+            let _held = (page_permit, reservation, exclusive_guard);
             Ok(render(page, request).await)
         };
-        let work =
-            if has_share { request.with_records(work).boxed_local() } else { work(&request).boxed_local() };
+        let work = if has_reservation {
+            request.with_records(work).boxed_local()
+        } else {
+            work(&request).boxed_local()
+        };
         let done = request.shared.run(async {
             tokio::select! {
                 biased;
-                () = intake.refusal() => None,
+                () = response_budget.refusal() => None,
                 // A change continues even if the browser disconnects, because a half-finished change would be
                 // missing from the audit log.
-                () = request.abandoned(), if !request.is_change() => None,
+                () = request.wait_until_abandoned(), if !request.is_change() => None,
                 done = work => Some(done),
             }
         });

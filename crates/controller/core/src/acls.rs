@@ -54,12 +54,12 @@ impl DecisionBuilder<'_, '_> {
             return CreateAclsResponse::default()
                 .with_results(request.creations.iter().map(refused).collect());
         }
-        let mut known: HashSet<AclKey> = self.image().security.acls.values().map(contents).collect();
+        let mut existing: HashSet<AclKey> = self.image().security.acls.values().map(contents).collect();
         let level = self.state.level();
-        let results = request.creations.iter().map(|wanted| {
-            result(check(wanted, level).map(|()| {
-                let acl = record(wanted);
-                if known.insert(contents(&acl)) {
+        let results = request.creations.iter().map(|creation| {
+            result(check(creation, level).map(|()| {
+                let acl = record(creation);
+                if existing.insert(contents(&acl)) {
                     let id = self.new_acl_id();
                     self.add(acl.with_id(id));
                 }
@@ -71,18 +71,18 @@ impl DecisionBuilder<'_, '_> {
     /// Deletes the ACLs that match the filters. If too many match, it deletes none.
     pub(crate) fn delete_acls(&mut self, request: &DeleteAclsRequest) -> DeleteAclsResponse {
         let filters: Vec<AclFilter<'_>> = request.filters.iter().map(AclFilter::from).collect();
-        let found = match search::find(&self.image().security.acls, &filters) {
-            Ok(found) => found,
+        let matched = match search::find(&self.image().security.acls, &filters) {
+            Ok(matched) => matched,
             Err(error) => {
                 return DeleteAclsResponse::default()
                     .with_filter_results(vec![failed(&error); filters.len()]);
             }
         };
-        for id in found.ids {
+        for id in matched.ids {
             self.add(RemoveAccessControlEntryRecord::default().with_id(id));
         }
         let results =
-            filters.iter().zip(found.by_filter).map(|(filter, acls)| match filter_problem(filter) {
+            filters.iter().zip(matched.by_filter).map(|(filter, acls)| match filter_problem(filter) {
                 Some(problem) => failed(&ApiError::new(ErrorCode::INVALID_REQUEST, problem)),
                 None => DeleteAclsFilterResult::default().with_error_message(None).with_matching_acls(acls),
             });

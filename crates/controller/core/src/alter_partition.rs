@@ -34,11 +34,11 @@ impl DecisionBuilder<'_, '_> {
             let partitions = topic
                 .partitions
                 .iter()
-                .map(|wanted| {
-                    self.alter_one(request.broker_id.0, TopicId(topic.topic_id), wanted).unwrap_or_else(
+                .map(|requested| {
+                    self.alter_one(request.broker_id.0, TopicId(topic.topic_id), requested).unwrap_or_else(
                         |code| {
                             alter_partition_response::PartitionData::default()
-                                .with_partition_index(wanted.partition_index)
+                                .with_partition_index(requested.partition_index)
                                 .with_error_code(code.0)
                         },
                     )
@@ -58,21 +58,21 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         from: NodeId,
         id: TopicId,
-        wanted: &alter_partition_request::PartitionData,
+        requested: &alter_partition_request::PartitionData,
     ) -> Result<alter_partition_response::PartitionData, ErrorCode> {
         let topic = self.image().topic_by_id(id).cloned().ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
-        let index = wanted.partition_index;
+        let index = requested.partition_index;
         let partition = self.partition(&topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        let isr = wanted_isr(wanted);
-        self.check_isr_request(from, &partition, wanted, &isr)?;
+        let isr = requested_isr(requested);
+        self.check_isr_request(from, &partition, requested, &isr)?;
         let is_synced = confirms_log_sync(&partition, &isr);
         let isr = self.without_deposed(&topic, &partition, isr)?;
-        let after = match wanted.unknown_tagged_fields.get(&USED_EPOCH_TAG) {
+        let after = match requested.unknown_tagged_fields.get(&USED_EPOCH_TAG) {
             Some(used) => Some(self.skip_epochs(&topic, index, &partition, used)?),
             None => self.change(&topic, index, |change| {
                 change.isr = isr;
                 change.is_synced = is_synced;
-                change.recovery = LeaderRecoveryState::from_value(wanted.leader_recovery_state);
+                change.recovery = LeaderRecoveryState::from_value(requested.leader_recovery_state);
             }),
         };
         let after = after.unwrap_or_else(|| Arc::clone(&partition));
@@ -81,7 +81,7 @@ impl DecisionBuilder<'_, '_> {
             return Err(ErrorCode::NEW_LEADER_ELECTED);
         }
         Ok(alter_partition_response::PartitionData::default()
-            .with_partition_index(wanted.partition_index)
+            .with_partition_index(requested.partition_index)
             .with_leader_id(BrokerId(after.leader))
             .with_leader_epoch(after.leader_epoch)
             .with_isr(after.isr.iter().copied().map(BrokerId).collect())
@@ -120,21 +120,22 @@ impl DecisionBuilder<'_, '_> {
         &self,
         from: NodeId,
         partition: &Partition,
-        wanted: &alter_partition_request::PartitionData,
+        requested: &alter_partition_request::PartitionData,
         isr: &[NodeId],
     ) -> Result<(), ErrorCode> {
-        if wanted.leader_epoch > partition.leader_epoch || wanted.partition_epoch > partition.partition_epoch
+        if requested.leader_epoch > partition.leader_epoch
+            || requested.partition_epoch > partition.partition_epoch
         {
             // The leader has seen newer metadata, so another controller is active by now.
             return Err(ErrorCode::NOT_CONTROLLER);
         }
-        if wanted.leader_epoch < partition.leader_epoch {
+        if requested.leader_epoch < partition.leader_epoch {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
         if partition.leader != from {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        if wanted.partition_epoch < partition.partition_epoch {
+        if requested.partition_epoch < partition.partition_epoch {
             return Err(ErrorCode::INVALID_UPDATE_VERSION);
         }
         let mut sorted = isr.to_vec();
@@ -143,12 +144,12 @@ impl DecisionBuilder<'_, '_> {
         if twice || !isr.contains(&from) || isr.iter().any(|node| !partition.replicas.contains(node)) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        let recovery = LeaderRecoveryState::from_value(wanted.leader_recovery_state);
-        let back = partition.leader_recovery_state == LeaderRecoveryState::Recovered;
-        if recovery == LeaderRecoveryState::Recovering && (isr.len() > 1 || back) {
+        let recovery = LeaderRecoveryState::from_value(requested.leader_recovery_state);
+        let was_recovered = partition.leader_recovery_state == LeaderRecoveryState::Recovered;
+        if recovery == LeaderRecoveryState::Recovering && (isr.len() > 1 || was_recovered) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        let epochs = wanted.new_isr_with_epochs.iter();
+        let epochs = requested.new_isr_with_epochs.iter();
         let stale = epochs.into_iter().any(|member| {
             let registered = self.image().broker(member.broker_id.0).map(|broker| broker.epoch);
             member.broker_epoch != -1 && registered != Some(member.broker_epoch)
@@ -181,10 +182,10 @@ fn confirms_log_sync(partition: &Partition, isr: &[NodeId]) -> bool {
 }
 
 /// Returns the requested ISR. From version 3 on, it is in another field, which includes broker epochs.
-fn wanted_isr(wanted: &alter_partition_request::PartitionData) -> Vec<NodeId> {
-    if wanted.new_isr_with_epochs.is_empty() {
-        wanted.new_isr.iter().map(|id| id.0).collect()
+fn requested_isr(requested: &alter_partition_request::PartitionData) -> Vec<NodeId> {
+    if requested.new_isr_with_epochs.is_empty() {
+        requested.new_isr.iter().map(|id| id.0).collect()
     } else {
-        wanted.new_isr_with_epochs.iter().map(|member| member.broker_id.0).collect()
+        requested.new_isr_with_epochs.iter().map(|member| member.broker_id.0).collect()
     }
 }

@@ -130,9 +130,9 @@ fn line(state: &State, cause: &AuditCause, event: Event, names: &FirstFew) -> Au
 }
 
 /// Lists the senders that relayed a request. Returns `None` if the client sent it directly.
-fn describe_relays(asker: &RequestSender) -> Option<String> {
+fn describe_relays(sender: &RequestSender) -> Option<String> {
     let names =
-        asker.relays.iter().map(|it| format!("{} at {}", QuotedIfNeeded(it.principal.as_str()), it.address));
+        sender.relays.iter().map(|it| format!("{} at {}", QuotedIfNeeded(it.principal.as_str()), it.address));
     names.reduce(|first, next| format!("{first} and {next}"))
 }
 

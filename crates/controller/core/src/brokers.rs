@@ -92,14 +92,14 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Fences a broker whose process seems to have ended, unless a heartbeat came after `since`.
-    pub(crate) fn broker_lost(
+    pub(crate) fn on_broker_lost(
         &mut self,
         id: NodeId,
         epoch: i64,
         since: Millis,
         evidence: BrokerLossEvidence,
     ) {
-        if self.check_broker_epoch(id, epoch).is_err() || self.soft.heartbeat_after(id, epoch, since) {
+        if self.check_broker_epoch(id, epoch).is_err() || self.soft.has_heartbeat_after(id, epoch, since) {
             return;
         }
         self.soft.recovery.suspect(id);
@@ -127,7 +127,7 @@ impl DecisionBuilder<'_, '_> {
     /// Removes a broker from the ISR and the leadership of at most `limit` partitions. Returns true if some
     /// partitions remain.
     fn remove_from_partitions(&mut self, id: NodeId, limit: usize) -> bool {
-        let within = |partition: &Partition| {
+        let is_affected = |partition: &Partition| {
             // A cancelled reassignment may be waiting for this broker to repair its replica.
             let may_be_awaited = partition.is_reassignment_canceled() && partition.is_replica(id);
             partition.is_in_sync(id) || partition.leader == id || may_be_awaited
@@ -135,7 +135,7 @@ impl DecisionBuilder<'_, '_> {
         self.change_partitions(&AffectedPartitions {
             removed_broker: Some(id),
             limit,
-            ..AffectedPartitions::matching(&within)
+            ..AffectedPartitions::matching(&is_affected)
         })
     }
 

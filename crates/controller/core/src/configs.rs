@@ -68,18 +68,18 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         request: &IncrementalAlterConfigsRequest,
     ) -> IncrementalAlterConfigsResponse {
-        let mut checks = ValidationContext::new(self.state);
-        let mut times: BTreeMap<(i8, &str), usize> = BTreeMap::new();
+        let mut validation = ValidationContext::new(self.state);
+        let mut counts: BTreeMap<(i8, &str), usize> = BTreeMap::new();
         for resource in &request.resources {
-            *times.entry((resource.resource_type, resource.resource_name.as_str())).or_default() += 1;
+            *counts.entry((resource.resource_type, resource.resource_name.as_str())).or_default() += 1;
         }
         let mut response = IncrementalAlterConfigsResponse::default();
         for resource in &request.resources {
-            let twice = times[&(resource.resource_type, resource.resource_name.as_str())] > 1;
+            let twice = counts[&(resource.resource_type, resource.resource_name.as_str())] > 1;
             let altered = if twice {
                 Err(duplicate_resource_error())
             } else {
-                alter(self.state, resource, &mut checks)
+                alter(self.state, resource, &mut validation)
             };
             let (code, message) = self.add_changes(altered, request.validate_only);
             response.responses.push(
@@ -95,18 +95,18 @@ impl DecisionBuilder<'_, '_> {
 
     /// Replaces the configuration of resources. Configs that the request omits return to their defaults.
     pub(crate) fn alter_configs(&mut self, request: &AlterConfigsRequest) -> AlterConfigsResponse {
-        let mut checks = ValidationContext::new(self.state);
-        let mut times: BTreeMap<(i8, &str), usize> = BTreeMap::new();
+        let mut validation = ValidationContext::new(self.state);
+        let mut counts: BTreeMap<(i8, &str), usize> = BTreeMap::new();
         for resource in &request.resources {
-            *times.entry((resource.resource_type, resource.resource_name.as_str())).or_default() += 1;
+            *counts.entry((resource.resource_type, resource.resource_name.as_str())).or_default() += 1;
         }
         let mut response = AlterConfigsResponse::default();
         for resource in &request.resources {
-            let twice = times[&(resource.resource_type, resource.resource_name.as_str())] > 1;
+            let twice = counts[&(resource.resource_type, resource.resource_name.as_str())] > 1;
             let altered = if twice {
                 Err(duplicate_resource_error())
             } else {
-                replace(self.state, resource, &mut checks)
+                replace(self.state, resource, &mut validation)
             };
             let (code, message) = self.add_changes(altered, request.validate_only);
             response.responses.push(
@@ -173,17 +173,17 @@ fn resource(kind: i8, name: &str) -> Result<(Scope, ConfigResource), ApiError> {
 /// Returns the records that change individual configs of a resource.
 fn alter(
     state: &State,
-    wanted: &AlterConfigsResource,
-    checks: &mut ValidationContext,
+    requested: &AlterConfigsResource,
+    validation: &mut ValidationContext,
 ) -> Result<Vec<MetadataEntry>, ApiError> {
-    check_config_operations(wanted)?;
-    let (scope, resource) = resource(wanted.resource_type, &wanted.resource_name)?;
-    if internal_state::writes_state(wanted) {
-        return internal_state::decide(state, &resource, &wanted.configs);
+    check_config_operations(requested)?;
+    let (scope, resource) = resource(requested.resource_type, &requested.resource_name)?;
+    if internal_state::writes_state(requested) {
+        return internal_state::decide(state, &resource, &requested.configs);
     }
     let current = state.image.configs.get(&resource);
-    let mut changes = Vec::with_capacity(wanted.configs.len());
-    for config in &wanted.configs {
+    let mut changes = Vec::with_capacity(requested.configs.len());
+    for config in &requested.configs {
         let before = current.get(config.name.as_str()).map(|value| &**value);
         let after = apply_config_operation(scope, config, before)?;
         // Unchanged broker configs are written too, because Kafka's brokers reload a key store when they see
@@ -191,7 +191,7 @@ fn alter(
         let written = after.as_deref() != before || resource.kind == ResourceType::BROKER;
         changes.push(ConfigChange { name: config.name.clone(), value: after, needs_record: written });
     }
-    let records = set(state, scope, &resource, &changes, checks)?;
+    let records = set(state, scope, &resource, &changes, validation)?;
     mirrored::check(state, &resource, &changes).map(|()| records)
 }
 
@@ -213,17 +213,17 @@ pub(crate) fn alter_topic(
 /// Returns the records that replace a resource's configuration.
 fn replace(
     state: &State,
-    wanted: &alter_configs_request::AlterConfigsResource,
-    checks: &mut ValidationContext,
+    requested: &alter_configs_request::AlterConfigsResource,
+    validation: &mut ValidationContext,
 ) -> Result<Vec<MetadataEntry>, ApiError> {
-    let names = wanted.configs.iter().map(|config| config.name.as_str());
+    let names = requested.configs.iter().map(|config| config.name.as_str());
     check_distinct(names.clone().collect())?;
-    let nulls = wanted.configs.iter().filter(|config| config.value.is_none());
+    let nulls = requested.configs.iter().filter(|config| config.value.is_none());
     check_no_nulls(&nulls.map(|config| config.name.as_str()).collect::<Vec<_>>())?;
-    let (scope, resource) = resource(wanted.resource_type, &wanted.resource_name)?;
+    let (scope, resource) = resource(requested.resource_type, &requested.resource_name)?;
     let current = state.image.configs.get(&resource);
-    let mut changes = Vec::with_capacity(wanted.configs.len());
-    for config in &wanted.configs {
+    let mut changes = Vec::with_capacity(requested.configs.len());
+    for config in &requested.configs {
         let value = config.value.as_deref().unwrap_or_default().to_owned();
         let before = current.get(config.name.as_str()).map(|value| &**value);
         let written = before != Some(value.as_str()) || resource.kind == ResourceType::BROKER;
@@ -232,7 +232,7 @@ fn replace(
     let names: HashSet<&str> = names.collect();
     let gone = current.keys().filter(|name| !names.contains(&***name) && !state::is_key(name));
     changes.extend(gone.map(|name| ConfigChange { name: wire(name), value: None, needs_record: true }));
-    let records = set(state, scope, &resource, &changes, checks)?;
+    let records = set(state, scope, &resource, &changes, validation)?;
     mirrored::check(state, &resource, &changes).map(|()| records)
 }
 
@@ -249,41 +249,40 @@ fn set(
     state: &State,
     scope: Scope,
     resource: &ConfigResource,
-    settings: &[ConfigChange],
-    checks: &mut ValidationContext,
+    changes: &[ConfigChange],
+    validation: &mut ValidationContext,
 ) -> Result<Vec<MetadataEntry>, ApiError> {
     let mut changed = ConfigValues::clone(state.image.configs.get(resource));
     let mut min_isr_changed = false;
-    for setting in settings {
-        if state::is_key(&setting.name) {
+    for change in changes {
+        if state::is_key(&change.name) {
             return Err(invalid_config("The configs ottla.state.* are internal and cannot be changed."));
         }
-        if setting.value.as_ref().is_some_and(|value| value.len() > MAX_VALUE_LENGTH) {
+        if change.value.as_ref().is_some_and(|value| value.len() > MAX_VALUE_LENGTH) {
             return Err(invalid_config(format!(
                 "The configuration value cannot be added because it exceeds the maximum value size of \
                  {MAX_VALUE_LENGTH} bytes."
             )));
         }
-        if *setting.name == *MIN_ISR && setting.needs_record {
-            check_min_isr(state, resource, setting.value.is_none())?;
+        if *change.name == *MIN_ISR && change.needs_record {
+            check_min_isr(state, resource, change.value.is_none())?;
             min_isr_changed = true;
         }
-        cordons::check_level(state, resource, setting)?;
-        schema_topic::check_policy(state, resource, setting)?;
-        let name: Arc<str> = setting.name.as_str().into();
-        match setting.value.as_deref() {
+        cordons::check_level(state, resource, change)?;
+        schema_topic::check_policy(state, resource, change)?;
+        let name: Arc<str> = change.name.as_str().into();
+        match change.value.as_deref() {
             Some(value) => drop(changed.insert(name, value.into())),
             None => drop(changed.remove(&name)),
         }
     }
     check_name(resource)?;
-    check_values(scope, resource, state.image.configs.get(resource), &changed, checks)?;
+    check_values(scope, resource, state.image.configs.get(resource), &changed, validation)?;
     check_exists(state, resource)?;
     // Each record repeats the resource's name, so the records are built only after the checks, which limit
     // the names and keys.
-    let written = settings.iter().filter(|setting| setting.needs_record);
-    let entry =
-        |setting: &ConfigChange| state.entry(record(resource, &setting.name, setting.value.as_deref()));
+    let written = changes.iter().filter(|change| change.needs_record);
+    let entry = |change: &ConfigChange| state.entry(record(resource, &change.name, change.value.as_deref()));
     let mut records: Vec<MetadataEntry> = written.map(entry).collect();
     if min_isr_changed && state.elr_enabled() {
         records.extend(clear_elr(state, &resource.name));
@@ -306,11 +305,11 @@ fn scope_of(kind: ResourceType) -> Option<Scope> {
 ///
 /// # Errors
 /// INVALID_REQUEST with Kafka's message.
-pub fn check_config_operations(wanted: &AlterConfigsResource) -> Result<(), ApiError> {
-    check_distinct(wanted.configs.iter().map(|config| config.name.as_str()).collect())?;
+pub fn check_config_operations(requested: &AlterConfigsResource) -> Result<(), ApiError> {
+    check_distinct(requested.configs.iter().map(|config| config.name.as_str()).collect())?;
     let without_value =
         |config: &&AlterableConfig| config.config_operation != DELETE && config.value.is_none();
-    let nulls = wanted.configs.iter().filter(without_value).map(|config| config.name.as_str());
+    let nulls = requested.configs.iter().filter(without_value).map(|config| config.name.as_str());
     check_no_nulls(&nulls.collect::<Vec<_>>())
 }
 
@@ -436,13 +435,13 @@ fn appended(list: &str, more: &str) -> String {
 
 /// Removes items from a list. Each removes only the first of equal items, as in Kafka.
 fn subtracted(list: &str, gone: &str) -> String {
-    let mut times: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for item in items(gone) {
-        *times.entry(item).or_default() += 1;
+        *counts.entry(item).or_default() += 1;
     }
     let mut left = Vec::new();
     for item in items(list) {
-        match times.get_mut(item) {
+        match counts.get_mut(item) {
             Some(count) if *count > 0 => *count -= 1,
             _ => left.push(item),
         }
@@ -456,9 +455,9 @@ fn check_values(
     resource: &ConfigResource,
     before: &ConfigValues,
     values: &ConfigValues,
-    checks: &mut ValidationContext,
+    validation: &mut ValidationContext,
 ) -> Result<(), ApiError> {
-    let ValidationContext { layers, patterns } = checks;
+    let ValidationContext { layers, patterns } = validation;
     let checked = outdated::to_check(scope, before, values);
     match scope {
         Scope::Topic => {

@@ -55,7 +55,7 @@ impl State {
 impl DecisionBuilder<'_, '_> {
     /// Removes a broker from the ISRs of the partitions in its failed log directories, and removes those
     /// directories from its registration.
-    pub(crate) fn dirs_failed(&mut self, broker: &BrokerRegistration, offline: &[Uuid], fenced: bool) {
+    pub(crate) fn on_dirs_failed(&mut self, broker: &BrokerRegistration, offline: &[Uuid], fenced: bool) {
         let failed: Vec<Uuid> = broker.log_dirs.iter().filter(|dir| offline.contains(dir)).copied().collect();
         if failed.is_empty() || self.state.level() < levels::DIRECTORIES {
             return;
@@ -64,13 +64,13 @@ impl DecisionBuilder<'_, '_> {
         // this decision.
         if !fenced {
             let id = broker.id;
-            let within = |partition: &ottla_metadata::Partition| {
+            let is_affected = |partition: &ottla_metadata::Partition| {
                 partition.is_in_sync(id)
                     && partition.directory_of(id).is_some_and(|dir| failed.contains(&dir))
             };
             self.change_partitions(&AffectedPartitions {
                 removed_broker: Some(id),
-                ..AffectedPartitions::matching(&within)
+                ..AffectedPartitions::matching(&is_affected)
             });
         }
         let left = broker.log_dirs.iter().filter(|dir| !failed.contains(dir)).copied().collect();
@@ -83,7 +83,7 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         request: &AssignReplicasToDirsRequest,
     ) -> AssignReplicasToDirsResponse {
-        let mut answer = AssignReplicasToDirsResponse::default();
+        let mut result = AssignReplicasToDirsResponse::default();
         let id = request.broker_id.0;
         let refusal = if self.state.level() < levels::DIRECTORIES {
             Err(ErrorCode::UNSUPPORTED_VERSION)
@@ -91,17 +91,17 @@ impl DecisionBuilder<'_, '_> {
             self.check_broker_epoch(id, request.broker_epoch)
         };
         if let Err(code) = refusal {
-            answer.error_code = code.0;
-            return answer;
+            result.error_code = code.0;
+            return result;
         }
         let broker = self.image().broker(id).cloned().expect("the broker epoch was checked");
         let mut moved: Vec<(Arc<Topic>, i32, Uuid)> = Vec::new();
         for dir in &request.directories {
             let mut topics = Vec::with_capacity(dir.topics.len());
-            for wanted in &dir.topics {
-                topics.push(self.assign_topic(id, dir.id, wanted, &mut moved));
+            for requested in &dir.topics {
+                topics.push(self.assign_topic(id, dir.id, requested, &mut moved));
             }
-            answer.directories.push(response::DirectoryData::default().with_id(dir.id).with_topics(topics));
+            result.directories.push(response::DirectoryData::default().with_id(dir.id).with_topics(topics));
         }
         for (topic, index, dir) in moved {
             if broker.has_online_dir(dir) {
@@ -112,7 +112,7 @@ impl DecisionBuilder<'_, '_> {
                 self.remove_from_isr(&topic, index, id, dir);
             }
         }
-        answer
+        result
     }
 
     /// Records the log directory of one topic's replicas, and adds them to `moved`.
@@ -120,12 +120,12 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         broker: NodeId,
         dir: Uuid,
-        wanted: &request::TopicData,
+        requested: &request::TopicData,
         moved: &mut Vec<(Arc<Topic>, i32, Uuid)>,
     ) -> response::TopicData {
-        let topic = self.image().topic_by_id(TopicId(wanted.topic_id)).cloned();
-        let mut answer = response::TopicData::default().with_topic_id(wanted.topic_id);
-        for partition in &wanted.partitions {
+        let topic = self.image().topic_by_id(TopicId(requested.topic_id)).cloned();
+        let mut result = response::TopicData::default().with_topic_id(requested.topic_id);
+        for partition in &requested.partitions {
             let index = partition.partition_index;
             let code = match &topic {
                 None => ErrorCode::UNKNOWN_TOPIC_ID,
@@ -139,11 +139,11 @@ impl DecisionBuilder<'_, '_> {
                     }
                 },
             };
-            answer
+            result
                 .partitions
                 .push(response::PartitionData::default().with_partition_index(index).with_error_code(code.0));
         }
-        answer
+        result
     }
 
     /// Removes a replica from the ISR and from leadership, because its log directory is offline or its log is

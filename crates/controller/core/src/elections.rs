@@ -45,13 +45,13 @@ impl DecisionBuilder<'_, '_> {
         if let Err(error) = &election {
             response.error_code = error.code.0;
         }
-        let Some(wanted) = &request.topic_partitions else {
+        let Some(requested) = &request.topic_partitions else {
             if let Ok(election) = election {
                 response.replica_election_results = self.elect_everywhere(election);
             }
             return response;
         };
-        for topic in wanted {
+        for topic in requested {
             let mut results = Vec::with_capacity(topic.partitions.len());
             for index in &topic.partitions {
                 let elected =
@@ -88,13 +88,13 @@ impl DecisionBuilder<'_, '_> {
     /// Elects a leader for a partition that a request names.
     fn elect(&mut self, topic: &str, index: i32, election: Election) -> Result<(), ApiError> {
         let unknown = |why: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
-        let known = self.image().topic(topic).cloned();
-        let known =
-            known.ok_or_else(|| unknown(format!("No such topic as {}", crate::truncate_name(topic))))?;
-        if known.partition(index).is_none() {
+        let existing = self.image().topic(topic).cloned();
+        let existing =
+            existing.ok_or_else(|| unknown(format!("No such topic as {}", crate::truncate_name(topic))))?;
+        if existing.partition(index).is_none() {
             return Err(unknown(format!("No such partition as {topic}-{index}")));
         }
-        self.elect_one(&known, index, election)
+        self.elect_one(&existing, index, election)
     }
 
     /// Elects a leader for one partition. Fails with ELECTION_NOT_NEEDED if it has the requested leader
@@ -130,7 +130,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Gives leadership back to preferred replicas that are in sync.
-    pub(crate) fn balance(&mut self) {
+    pub(crate) fn elect_preferred_leaders(&mut self) {
         let imbalanced = |partition: &Partition| partition.leader != partition.preferred_replica();
         let more = self.elect_where(&imbalanced, Election::Preferred);
         self.schedule_preferred_elections(more);
@@ -143,13 +143,13 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Elects leaders in all matching partitions. Returns true if the limit was reached before the last one.
-    fn elect_where(&mut self, which: &dyn Fn(&Partition) -> bool, election: Election) -> bool {
+    fn elect_where(&mut self, filter: &dyn Fn(&Partition) -> bool, election: Election) -> bool {
         let before = self.records.len();
-        for topic in topics_with(&self.state.image, which) {
-            if election == Election::Unclean && !self.rules(topic).unclean_election {
+        for topic in topics_with(&self.state.image, filter) {
+            if election == Election::Unclean && !self.election_config(topic).unclean_election {
                 continue;
             }
-            for (index, _) in topic.iter().filter(|(_, partition)| which(partition)) {
+            for (index, _) in topic.iter().filter(|(_, partition)| filter(partition)) {
                 if self.records.len() - before >= MAX_ELECTIONS_PER_DECISION {
                     return true;
                 }
@@ -159,26 +159,26 @@ impl DecisionBuilder<'_, '_> {
         false
     }
 
-    /// Schedules the next check of preferred leaders: immediately if `now` is true, otherwise after its
-    /// interval.
-    pub(crate) fn schedule_preferred_elections(&mut self, now: bool) {
+    /// Schedules the next check of preferred leaders: immediately if `immediately` is true, otherwise after
+    /// its interval.
+    pub(crate) fn schedule_preferred_elections(&mut self, immediately: bool) {
         let config = &self.state.settings.config.controller;
         if config.auto_leader_rebalance {
             let seconds = config.imbalance_check_interval_seconds;
-            self.set_timer(Timer::Balance, now, seconds.saturating_mul(1000));
+            self.set_timer(Timer::Balance, immediately, seconds.saturating_mul(1000));
         }
     }
 
-    /// Schedules the next check of leaderless partitions: immediately if `now` is true, otherwise after its
-    /// interval.
-    pub(crate) fn schedule_leaderless_elections(&mut self, now: bool) {
+    /// Schedules the next check of leaderless partitions: immediately if `immediately` is true, otherwise
+    /// after its interval.
+    pub(crate) fn schedule_leaderless_elections(&mut self, immediately: bool) {
         let interval = self.state.settings.config.controller.unclean_election_interval_ms;
-        self.set_timer(Timer::Leaderless, now, interval);
+        self.set_timer(Timer::Leaderless, immediately, interval);
     }
 
     /// Schedules a periodic check: at once, or after its interval.
-    fn set_timer(&mut self, timer: Timer, now: bool, interval_ms: i64) {
-        let at = if now { self.ctx.now } else { self.ctx.now.plus(interval_ms) };
+    fn set_timer(&mut self, timer: Timer, immediately: bool, interval_ms: i64) {
+        let at = if immediately { self.ctx.now } else { self.ctx.now.plus(interval_ms) };
         self.soft.timers.set(timer, at);
     }
 }

@@ -103,7 +103,7 @@ impl DecisionBuilder<'_, '_> {
         if level < 0 {
             return refuse("A feature version cannot be less than 0.");
         }
-        if let Some(why) = self.not_supported(name, level) {
+        if let Some(why) = self.explain_unsupported(name, level) {
             return refuse(&why);
         }
         if level < current && upgrade_type == UPGRADE {
@@ -170,7 +170,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Explains which node does not support this level; `None` if all nodes do.
-    fn not_supported(&self, name: &str, level: i16) -> Option<String> {
+    fn explain_unsupported(&self, name: &str, level: i16) -> Option<String> {
         let own = self.state.settings.node_id;
         if let Some(why) =
             unsupported_reason(&format!("Local controller {own}"), &supported_features(), name, level)
@@ -187,12 +187,12 @@ impl DecisionBuilder<'_, '_> {
         let controllers = self.image().controllers.values().filter(|it| it.id != own);
         let controller = controllers
             .map(|it| unsupported_reason(&format!("Controller {}", it.id), &it.features, name, level));
-        controller.flatten().next().or_else(|| self.not_registered())
+        controller.flatten().next().or_else(|| self.explain_unregistered_voter())
     }
 
     /// Returns an error text for a static voter that has not registered. The supported features of such a
     /// voter are unknown.
-    fn not_registered(&self) -> Option<String> {
+    fn explain_unregistered_voter(&self) -> Option<String> {
         let voters = &self.state.settings.config.quorum.voters;
         let mut ids = voters.iter().map(|voter| voter.id);
         let own = self.state.settings.node_id;

@@ -8,8 +8,8 @@ use ottla_metadata::Partition;
 pub(crate) fn broken_by(old: &Partition, record: &PartitionChangeRecord) -> Option<&'static str> {
     let mut new = old.clone();
     new.apply(record);
-    let found = broken(&new)?;
-    broken(old).is_none().then_some(found)
+    let violation = broken(&new)?;
+    broken(old).is_none().then_some(violation)
 }
 
 /// Returns the first invariant that the partition violates.

@@ -51,7 +51,7 @@ impl ElectionConfig {
 /// callers then set the fields that should differ.
 pub(crate) struct PartitionChangeBuilder<'a> {
     old: &'a Partition,
-    rules: ElectionConfig,
+    config: ElectionConfig,
     /// True if a broker may lead this partition: the broker is active and the replica's log directory is
     /// online.
     may_lead: &'a dyn Fn(NodeId) -> bool,
@@ -98,13 +98,13 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// Returns a change that requests nothing yet.
     pub(crate) fn new(
         old: &'a Partition,
-        rules: ElectionConfig,
+        config: ElectionConfig,
         may_lead: &'a dyn Fn(NodeId) -> bool,
         new_dir: &'a dyn Fn(NodeId) -> Uuid,
     ) -> Self {
         Self {
             old,
-            rules: ElectionConfig { min_isr: rules.min_isr.min(old.replicas.len()), ..rules },
+            config: ElectionConfig { min_isr: config.min_isr.min(old.replicas.len()), ..config },
             may_lead,
             new_dir,
             unreachable_count: &|_| 0,
@@ -113,7 +113,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             may_be_dead: &|_| false,
             is_synced: false,
             is_cancelled: old.is_reassignment_canceled(),
-            election: rules.election(),
+            election: config.election(),
             waits_for_reports: false,
             most_complete: None,
             isr: old.isr.clone(),
@@ -143,7 +143,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         let is_unclean = self.elect(successor, &mut elr, &mut record);
         // `min.insync.replicas` may have been lowered to one while there was no leader. The new leader then
         // commits alone, so the other replicas cannot stay eligible.
-        if !self.isr.is_empty() && (!self.rules.elr_enabled || self.isr.len() >= self.rules.min_isr) {
+        if !self.isr.is_empty() && (!self.config.elr_enabled || self.isr.len() >= self.config.min_isr) {
             elr.clear();
         }
         if record.leader == SAME_LEADER && old.replicas.iter().any(|node| !self.replicas.contains(node)) {
@@ -155,7 +155,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             record.eligible_leader_replicas = Some(elr);
         }
         // Without the ELR feature, the ISR never becomes empty, because only its last members may lead again.
-        if (!self.isr.is_empty() || self.rules.elr_enabled) && self.isr != old.isr {
+        if (!self.isr.is_empty() || self.config.elr_enabled) && self.isr != old.isr {
             record.isr = Some(self.isr.clone());
         }
         self.bump_epoch_on_shrink(&mut record);
@@ -211,7 +211,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// since.
     fn eligible(&self) -> Vec<NodeId> {
         let left_over = self.old.isr.is_empty() && self.isr.is_empty();
-        if (!self.rules.elr_enabled && !left_over) || self.isr.len() >= self.rules.min_isr {
+        if (!self.config.elr_enabled && !left_over) || self.isr.len() >= self.config.min_isr {
             return Vec::new();
         }
         let mut candidates: Vec<NodeId> = self.old.elr.iter().chain(&self.old.isr).copied().collect();
@@ -274,9 +274,9 @@ impl<'a> PartitionChangeBuilder<'a> {
             return self.most_complete;
         }
         let fit = |node: &NodeId| (self.may_lead)(*node) && !(self.may_be_dead)(*node);
-        let any = self.election == Election::Unclean;
-        if self.rules.elr_enabled
-            && (any || !self.waits_for_reports)
+        let is_unclean_election = self.election == Election::Unclean;
+        if self.config.elr_enabled
+            && (is_unclean_election || !self.waits_for_reports)
             && self.isr.is_empty()
             && elr.is_empty()
             && let Some(last) = self.old.last_known_leader()
@@ -285,13 +285,13 @@ impl<'a> PartitionChangeBuilder<'a> {
         {
             return Some(last);
         }
-        any.then(|| self.replicas.iter().copied().find(fit)).flatten()
+        is_unclean_election.then(|| self.replicas.iter().copied().find(fit)).flatten()
     }
 
     /// Bumps the leader epoch when the ISR shrinks, which brokers expect before `metadata.version` 3.6-IV0.
     fn bump_epoch_on_shrink(&self, record: &mut PartitionChangeRecord) {
         let shrinks = |isr: &Vec<NodeId>| self.old.isr.iter().any(|node| !isr.contains(node));
-        if self.rules.level < levels::ISR_SHRINK_KEEPS_EPOCH
+        if self.config.level < levels::ISR_SHRINK_KEEPS_EPOCH
             && record.leader == SAME_LEADER
             && record.isr.as_ref().is_some_and(shrinks)
         {
@@ -308,27 +308,27 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// records in a later recovery.
     fn update_last_known_elr(&self, with_consent: bool, record: &mut PartitionChangeRecord) {
         let old = self.old;
-        if !self.rules.elr_enabled {
+        if !self.config.elr_enabled {
             return;
         }
         let mut new = old.clone();
         new.apply(record);
         let last_leader = if old.has_leader() { Some(old.leader) } else { old.last_known_leader() };
         let last_leader = if new.has_leader() { None } else { last_leader };
-        let mut known = Vec::from_iter(last_leader);
-        if !with_consent && !self.rules.can_commit(&new) {
+        let mut last_known_elr = Vec::from_iter(last_leader);
+        if !with_consent && !self.config.can_commit(&new) {
             let has_left = |node: &NodeId| {
                 new.is_replica(*node) && !new.is_eligible(*node) && Some(*node) != last_leader
             };
-            known.extend(self.rules.members(old).into_iter().filter(has_left));
+            last_known_elr.extend(self.config.members(old).into_iter().filter(has_left));
         }
-        record.last_known_elr = (known != old.last_known_elr).then_some(known);
+        record.last_known_elr = (last_known_elr != old.last_known_elr).then_some(last_known_elr);
     }
 
     /// Records changed replicas, their log directories, and the progress of a reassignment.
     fn assign(&self, record: &mut PartitionChangeRecord) {
         let old = self.old;
-        if self.rules.level >= levels::DIRECTORIES
+        if self.config.level >= levels::DIRECTORIES
             && (self.directory.is_some() || self.replicas != old.replicas)
         {
             let directory = |node: &NodeId| match self.directory {

@@ -182,11 +182,11 @@ impl StateMachine for Controller {
             ctx,
             records: Vec::new(),
             changed: ChangedPartitions::new(),
-            rules: None,
-            payer: None,
+            default_election_config: None,
+            charged_client: None,
         };
-        let answer = builder.execute(command);
-        let responses = answer.map(|answer| (from, answer)).into_iter().collect();
+        let response = builder.execute(command);
+        let responses = response.map(|response| (from, response)).into_iter().collect();
         builder.soft.audit = audit::describe(state, &cause, &builder.records);
         Decision { records: builder.records, responses }
     }
@@ -203,7 +203,7 @@ impl StateMachine for Controller {
         state.replaced_dirs.apply(&mut state.image, record);
     }
 
-    fn paused(state: &State, soft: &mut SoftState, now: Millis, ms: i64) {
+    fn on_paused(state: &State, soft: &mut SoftState, now: Millis, ms: i64) {
         soft.extend_sessions(state, now, ms);
         soft.recovery.extend_waits(now, ms);
     }
@@ -213,7 +213,7 @@ impl StateMachine for Controller {
     }
 
     fn due(state: &State, soft: &mut SoftState, now: Millis) -> Vec<Command> {
-        soft.due(state, now)
+        soft.take_due_commands(state, now)
     }
 }
 
@@ -228,9 +228,9 @@ struct DecisionBuilder<'a, 'c> {
     changed: ChangedPartitions,
     /// The election settings of topics without overrides, read from the configuration at most once per
     /// decision.
-    rules: Option<leadership::ElectionConfig>,
+    default_election_config: Option<leadership::ElectionConfig>,
     /// The client whose quota is charged for created and deleted partitions. `None` if no quota applies.
-    payer: Option<quotas::ChargedClient>,
+    charged_client: Option<quotas::ChargedClient>,
 }
 
 impl DecisionBuilder<'_, '_> {
@@ -266,11 +266,11 @@ impl DecisionBuilder<'_, '_> {
                 return None;
             }
             Command::BrokerLost { id, epoch, since, evidence } => {
-                self.broker_lost(id, epoch, since, evidence);
+                self.on_broker_lost(id, epoch, since, evidence);
                 return None;
             }
             Command::ElectPreferredLeaders => {
-                self.balance();
+                self.elect_preferred_leaders();
                 return None;
             }
             Command::ElectLeaderless => {

@@ -62,11 +62,11 @@ pub(crate) fn clear_elr(state: &State, name: &str) -> Vec<MetadataEntry> {
     let mut records = vec![state.entry(ClearElrRecord { topic_name: wire(name), ..Default::default() })];
     let mut topics = state.image.topics.one_or_all(name);
     topics.sort_by(|a, b| a.name.cmp(&b.name));
-    let default = state.default_rules();
+    let default = state.default_election_config();
     for topic in topics {
-        let rules = state.rules(default, topic);
+        let config = state.election_config(default, topic);
         for (index, partition) in topic.iter() {
-            let (elr, last_known) = rules.elr_after_min_isr_change(partition);
+            let (elr, last_known) = config.elr_after_min_isr_change(partition);
             if elr.is_empty() && last_known.is_empty() {
                 continue;
             }

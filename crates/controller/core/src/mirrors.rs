@@ -91,17 +91,17 @@ impl DecisionBuilder<'_, '_> {
             ))),
             MirrorChange::Delete => self.delete_mirror(&name, &mirror.values),
             MirrorChange::Start(topics) => self.start_mirror_topics(&name, &topics),
-            MirrorChange::Pause(topics) => self.set_copy_states(&name, &topics, MirrorState::Paused),
-            MirrorChange::Resume(topics) => self.set_copy_states(&name, &topics, MirrorState::Mirroring),
+            MirrorChange::Pause(topics) => self.set_mirror_states(&name, &topics, MirrorState::Paused),
+            MirrorChange::Resume(topics) => self.set_mirror_states(&name, &topics, MirrorState::Mirroring),
             MirrorChange::Stop(topics) => self.stop_mirror_topics(&name, &topics),
-            MirrorChange::StopAt(topics) => self.stop_drained_copies(&name, topics),
+            MirrorChange::StopAt(topics) => self.stop_drained_topics(&name, topics),
             MirrorChange::Recover(consents) => self.store_consents(&name, &consents),
             MirrorChange::Finish(topics) => self.finish_cutover(&name, &topics),
             MirrorChange::Cancel(topic, own_epoch) => self.cancel_cutover(&name, &topic, own_epoch),
             // A stopped mirror refuses the remaining changes, which synchronize this cluster with the source.
             _ if mirror.is_stopped => Err(refusal(format!("the mirror {name} has stopped"))),
-            MirrorChange::CopyTopic(topic) => self.copy_topic(&name, &topic),
-            MirrorChange::RaiseEpochs(partitions) => self.raise_copy_epochs(&name, &partitions),
+            MirrorChange::CopyTopic(topic) => self.sync_mirror_topic(&name, &topic),
+            MirrorChange::RaiseEpochs(partitions) => self.raise_mirror_epochs(&name, &partitions),
             MirrorChange::AddAcls(acls) => self.add_copied_acls(mirror.acl_tag, &acls),
             MirrorChange::RemoveAcls(ids) => {
                 self.remove_copied_acls(mirror.acl_tag, ids);
@@ -121,7 +121,7 @@ impl DecisionBuilder<'_, '_> {
         if Mirror::names(self.image()).len() >= MAX_MIRRORS {
             return Err(refusal(format!("a cluster has at most {MAX_MIRRORS} mirrors. Delete one")));
         }
-        self.check_all_know_mirrors()?;
+        self.check_all_support_mirrors()?;
         Settings::parse(values).map_err(refusal)?;
         self.set_mirror_values(name, &Values::new(), values)?;
         let (acl_tag, _) = self.new_id().as_u64_pair();
@@ -131,7 +131,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Refuses mirroring while a Kafka broker is registered, because it would accept writes to mirror topics.
-    fn check_all_know_mirrors(&self) -> MirrorResult {
+    fn check_all_support_mirrors(&self) -> MirrorResult {
         let Some(broker) = self.image().brokers.values().find(|broker| !broker.supports_mirrors()) else {
             return Ok(());
         };
@@ -179,8 +179,11 @@ impl DecisionBuilder<'_, '_> {
     fn delete_mirror(&mut self, name: &str, values: &Values) -> MirrorResult {
         let state = self.state;
         for (topic, configs) in state.image.configs.iter() {
-            let Some(copy) = TOPIC.get(configs)?.filter(|copy| copy.name == name) else { continue };
-            if copy.state.is_read_only() {
+            let Some(topic_mirror) = TOPIC.get(configs)?.filter(|topic_mirror| topic_mirror.name == name)
+            else {
+                continue;
+            };
+            if topic_mirror.state.is_read_only() {
                 return Err(refusal(format!("the topic {} is still mirrored. Use --stop first", topic.name)));
             }
             self.write_state(topic, stored::release(configs)?)?;

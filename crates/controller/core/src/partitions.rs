@@ -58,7 +58,7 @@ impl State {
     }
 
     /// Returns the election settings of topics without overrides.
-    pub(crate) fn default_rules(&self) -> ElectionConfig {
+    pub(crate) fn default_election_config(&self) -> ElectionConfig {
         let layers = self.layers();
         ElectionConfig {
             min_isr: usize::try_from(layers.int(MIN_ISR)).unwrap_or(1),
@@ -69,7 +69,7 @@ impl State {
     }
 
     /// Returns the election settings of one topic: its overrides on top of `default`.
-    pub(crate) fn rules(&self, default: ElectionConfig, topic: &Topic) -> ElectionConfig {
+    pub(crate) fn election_config(&self, default: ElectionConfig, topic: &Topic) -> ElectionConfig {
         let own = self.image.configs.topic(&topic.name);
         let min_isr = own.get(MIN_ISR).and_then(|value| value.trim().parse().ok());
         let unclean = own.get(UNCLEAN_ELECTION).map(|value| value.trim().eq_ignore_ascii_case("true"));
@@ -118,9 +118,12 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Returns the election settings of one topic. Reads the cluster's defaults only once per decision.
-    pub(crate) fn rules(&mut self, topic: &Topic) -> ElectionConfig {
+    pub(crate) fn election_config(&mut self, topic: &Topic) -> ElectionConfig {
         let state = self.state;
-        state.rules(*self.rules.get_or_insert_with(|| state.default_rules()), topic)
+        state.election_config(
+            *self.default_election_config.get_or_insert_with(|| state.default_election_config()),
+            topic,
+        )
     }
 
     /// Changes one partition and returns its new state; `None` if nothing changed.
@@ -145,30 +148,33 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Changes one partition, and remembers its new state for the rest of the decision. Only brokers for
-    /// which `may` returns true can lead.
+    /// which `is_allowed_leader` returns true can lead.
     pub(crate) fn change_where(
         &mut self,
         topic: &Topic,
         index: i32,
-        may: impl Fn(NodeId) -> bool,
+        is_allowed_leader: impl Fn(NodeId) -> bool,
         intent: impl FnOnce(&mut PartitionChangeBuilder<'_>),
     ) -> Option<Arc<Partition>> {
         let state = self.state;
         let old = self.partition(topic, index)?;
-        let rules = self.rules(topic);
+        let config = self.election_config(topic);
         let reports = &self.soft.recovery;
         let id = TopicPartitionId { topic: topic.id, partition: index };
-        let may_lead =
-            |node| may(node) && state.is_active(node) && log_may_lead(&state.image, reports, id, &old, node);
+        let may_lead = |node| {
+            is_allowed_leader(node)
+                && state.is_active(node)
+                && log_may_lead(&state.image, reports, id, &old, node)
+        };
         let new_dir = |node| state.new_dir(node);
-        let cuts = |node| self.soft.reach.unreachable_count(state, &old.replicas, node);
+        let unreachable_count = |node| self.soft.reachability.unreachable_count(state, &old.replicas, node);
         let reports_syncs = |node| state.runs_ottla(node);
         let is_active = |node| state.is_active(node);
         let may_be_dead = |node| reports.may_be_dead(node);
-        let mut change = PartitionChangeBuilder::new(&old, rules, &may_lead, &new_dir);
+        let mut change = PartitionChangeBuilder::new(&old, config, &may_lead, &new_dir);
         change.may_be_dead = &may_be_dead;
         change.is_active = &is_active;
-        change.unreachable_count = &cuts;
+        change.unreachable_count = &unreachable_count;
         change.reports_syncs = &reports_syncs;
         change.waits_for_reports = reports.waits_for_reports(&old);
         intent(&mut change);
@@ -193,7 +199,7 @@ impl DecisionBuilder<'_, '_> {
         let new_dir = |node| state.new_dir(node);
         let mut made = 0;
         for topic in topics_with(&state.image, affected.filter) {
-            let rules = self.rules(topic);
+            let config = self.election_config(topic);
             for (index, partition) in topic.iter().filter(|(_, partition)| (affected.filter)(partition)) {
                 if made == affected.limit {
                     return true;
@@ -201,13 +207,14 @@ impl DecisionBuilder<'_, '_> {
                 let reports = &self.soft.recovery;
                 let id = TopicPartitionId { topic: topic.id, partition: index };
                 let may_lead = |node| up(node) && log_may_lead(&state.image, reports, id, partition, node);
-                let cuts = |node| self.soft.reach.unreachable_count(state, &partition.replicas, node);
+                let unreachable_count =
+                    |node| self.soft.reachability.unreachable_count(state, &partition.replicas, node);
                 let reports_syncs = |node| state.runs_ottla(node);
                 let may_be_dead = |node| reports.may_be_dead(node);
-                let mut change = PartitionChangeBuilder::new(partition, rules, &may_lead, &new_dir);
+                let mut change = PartitionChangeBuilder::new(partition, config, &may_lead, &new_dir);
                 change.may_be_dead = &may_be_dead;
                 change.is_active = &up;
-                change.unreachable_count = &cuts;
+                change.unreachable_count = &unreachable_count;
                 change.reports_syncs = &reports_syncs;
                 change.waits_for_reports = reports.waits_for_reports(partition);
                 change.isr.retain(|node| Some(*node) != affected.removed_broker);
@@ -225,8 +232,8 @@ impl DecisionBuilder<'_, '_> {
 
 /// Returns topics with at least one matching partition, sorted by name. The image's own order depends on the
 /// random topic ids.
-pub(crate) fn topics_with<'a>(image: &'a Image, which: &dyn Fn(&Partition) -> bool) -> Vec<&'a Arc<Topic>> {
-    let any = |topic: &&Arc<Topic>| topic.partitions.iter().any(|partition| which(partition));
+pub(crate) fn topics_with<'a>(image: &'a Image, filter: &dyn Fn(&Partition) -> bool) -> Vec<&'a Arc<Topic>> {
+    let any = |topic: &&Arc<Topic>| topic.partitions.iter().any(|partition| filter(partition));
     let mut topics: Vec<&Arc<Topic>> = image.topics.iter().filter(any).collect();
     topics.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     topics

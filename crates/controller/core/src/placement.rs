@@ -36,14 +36,14 @@ pub struct PlacementSpec {
 /// Kafka's message for INVALID_REPLICATION_FACTOR: too few brokers, or none active.
 pub fn place(
     brokers: &[UsableBroker],
-    what: PlacementSpec,
+    spec: PlacementSpec,
     rng: &mut dyn FnMut() -> u64,
 ) -> Result<Vec<Vec<NodeId>>, String> {
-    let factor = usize::try_from(what.replication_factor).unwrap_or(0);
+    let factor = usize::try_from(spec.replication_factor).unwrap_or(0);
     if factor == 0 {
         return Err(format!(
             "Invalid replication factor {}: the replication factor must be positive.",
-            what.replication_factor
+            spec.replication_factor
         ));
     }
     let active = brokers.iter().filter(|broker| !broker.fenced).count();
@@ -58,7 +58,7 @@ pub fn place(
         ));
     }
     let mut stripes = Stripes::new(brokers, active, rng);
-    let partitions = usize::try_from(what.partitions).unwrap_or(0);
+    let partitions = usize::try_from(spec.partitions).unwrap_or(0);
     Ok((0..partitions).map(|_| stripes.replicas(factor, rng)).collect())
 }
 

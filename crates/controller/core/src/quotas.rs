@@ -52,16 +52,16 @@ impl DecisionBuilder<'_, '_> {
         client.client_id.truncate(client.client_id.floor_char_boundary(MAX_CLIENT_ID));
         let config = &self.state.settings.config.controller;
         let window = Window::new(config.quota_samples, config.quota_sample_seconds);
-        self.payer = Some(ChargedClient { client, window, throttle_ms: 0 });
-        let mut answer = self.execute(command)?;
-        let throttle_ms = self.payer.take().map_or(0, |payer| payer.throttle_ms);
-        match &mut answer {
+        self.charged_client = Some(ChargedClient { client, window, throttle_ms: 0 });
+        let mut command_response = self.execute(command)?;
+        let throttle_ms = self.charged_client.take().map_or(0, |payer| payer.throttle_ms);
+        match &mut command_response {
             CommandResponse::CreateTopics(response) => response.throttle_time_ms = throttle_ms,
             CommandResponse::CreatePartitions(response) => response.throttle_time_ms = throttle_ms,
             CommandResponse::DeleteTopics(response) => response.throttle_time_ms = throttle_ms,
             _ => {}
         }
-        Some(answer)
+        Some(command_response)
     }
 
     /// Charges created or deleted partitions to the client's quota.
@@ -69,7 +69,7 @@ impl DecisionBuilder<'_, '_> {
     /// # Errors
     /// THROTTLING_QUOTA_EXCEEDED if the client has used up its quota.
     pub(crate) fn charge(&mut self, partitions: usize) -> Result<(), ApiError> {
-        let Some(payer) = &mut self.payer else { return Ok(()) };
+        let Some(payer) = &mut self.charged_client else { return Ok(()) };
         let quotas = &self.state.image.security.quotas;
         let now = self.ctx.now;
         let charged = self.soft.mutations.charge(quotas, &payer.client, payer.window, now, partitions);
@@ -85,18 +85,18 @@ impl DecisionBuilder<'_, '_> {
     ) -> AlterClientQuotasResponse {
         let too_many = request.entries.iter().map(|entry| entry.ops.len()).sum::<usize>() > MAX_RECORDS;
         let mut outcomes: BTreeMap<Entity<'_>, Result<(), ApiError>> = BTreeMap::new();
-        for wanted in &request.entries {
-            let parts = wanted.entity.iter();
+        for requested in &request.entries {
+            let parts = requested.entity.iter();
             let entity: Entity<'_> =
                 parts.map(|part| (part.entity_type.as_str(), part.entity_name.as_deref())).collect();
             let mut keys = HashSet::new();
             let outcome = if too_many {
                 let large = "Unable to perform excessively large batch operation.";
                 Err(ApiError::new(ErrorCode::POLICY_VIOLATION, large))
-            } else if outcomes.contains_key(&entity) || !wanted.ops.iter().all(|op| keys.insert(&op.key)) {
+            } else if outcomes.contains_key(&entity) || !requested.ops.iter().all(|op| keys.insert(&op.key)) {
                 Err(invalid(format!("Ignoring duplicate entity {}", show(&entity))))
             } else {
-                self.quota_records(&entity, wanted).map(|records| {
+                self.quota_records(&entity, requested).map(|records| {
                     if !request.validate_only {
                         records.into_iter().for_each(|record| self.add(record));
                     }
@@ -121,7 +121,7 @@ impl DecisionBuilder<'_, '_> {
     fn quota_records(
         &self,
         entity: &Entity<'_>,
-        wanted: &RequestEntry,
+        requested: &RequestEntry,
     ) -> Result<Vec<ClientQuotaRecord>, ApiError> {
         check_entity(entity)?;
         let key = entity.iter().map(|(kind, name)| ((*kind).to_owned(), name.map(str::to_owned)));
@@ -135,7 +135,7 @@ impl DecisionBuilder<'_, '_> {
         });
         let record = ClientQuotaRecord::default().with_entity(parts.collect());
         let mut records = Vec::new();
-        for change in &wanted.ops {
+        for change in &requested.ops {
             let current = stored.get(change.key.as_str()).copied();
             let record = record.clone().with_key(wire(&change.key));
             if change.remove {

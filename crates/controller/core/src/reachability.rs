@@ -45,11 +45,11 @@ enum Remedy {
 
 impl Reachability {
     pub(crate) fn forget(&mut self, id: NodeId) {
-        self.report(id, BTreeSet::new());
+        self.store_report(id, BTreeSet::new());
         self.deposed.remove(&id);
     }
 
-    fn report(&mut self, id: NodeId, unreachable: BTreeSet<NodeId>) {
+    fn store_report(&mut self, id: NodeId, unreachable: BTreeSet<NodeId>) {
         if self.reports.remove(&id).unwrap_or_default() != unreachable {
             self.unreachable_leaders = None;
         }
@@ -61,13 +61,14 @@ impl Reachability {
     /// True if an in-sync follower cannot reach `leader`. `offset` identifies the image.
     fn is_unreachable_leader(&mut self, leader: NodeId, image: &Image, offset: Offset) -> bool {
         let is_alive = |id: &NodeId| image.broker(*id).is_some_and(|broker| !broker.fenced);
-        if !self.reports.iter().any(|(from, cut)| cut.contains(&leader) && is_alive(from)) {
+        if !self.reports.iter().any(|(from, unreachable)| unreachable.contains(&leader) && is_alive(from)) {
             return false;
         }
         if self.unreachable_leaders.as_ref().is_none_or(|(at, _)| *at != offset) {
             let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
-            let cut = partitions.filter(|it| it.isr.iter().any(|from| self.cannot_reach(*from, it.leader)));
-            self.unreachable_leaders = Some((offset, cut.map(|it| it.leader).collect()));
+            let unreachable =
+                partitions.filter(|it| it.isr.iter().any(|from| self.cannot_reach(*from, it.leader)));
+            self.unreachable_leaders = Some((offset, unreachable.map(|it| it.leader).collect()));
         }
         self.unreachable_leaders.as_ref().is_some_and(|(_, leaders)| leaders.contains(&leader))
     }
@@ -136,13 +137,13 @@ impl DecisionBuilder<'_, '_> {
             .unknown_tagged_fields
             .get(&CONNECTIVITY_TAG)
             .and_then(|it| ReachabilityReport::decode(it));
-        let Some(report) = report else { return self.soft.reach.forget(id) };
-        self.soft.reach.report(id, report.unreachable.clone());
+        let Some(report) = report else { return self.soft.reachability.forget(id) };
+        self.soft.reachability.store_report(id, report.unreachable.clone());
         // Wait for the next heartbeat if this decision already has records, because the image does not show
         // them yet.
         let is_unreachable = is_steady
             && self.records.is_empty()
-            && self.soft.reach.is_unreachable_leader(id, &self.state.image, self.state.next_offset());
+            && self.soft.reachability.is_unreachable_leader(id, &self.state.image, self.state.next_offset());
         if is_unreachable {
             self.repair_partitions_of(id, &report);
         }
@@ -150,7 +151,7 @@ impl DecisionBuilder<'_, '_> {
             timeout_ms: self.state.settings.broker_session_timeout_ms.try_into().unwrap_or(i32::MAX),
             metadata_offset: self.next_record_offset() - 1,
             is_unreachable,
-            hand_over_offset: self.soft.reach.deposed.get(&id).map_or(-1, |(_, offset)| *offset),
+            hand_over_offset: self.soft.reachability.deposed.get(&id).map_or(-1, |(_, offset)| *offset),
         };
         response.unknown_tagged_fields.insert(CONNECTIVITY_TAG, grant.encode());
     }
@@ -162,19 +163,21 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         topic: &Topic,
         partition: &Partition,
-        wanted: Vec<NodeId>,
+        requested_isr: Vec<NodeId>,
     ) -> Result<Vec<NodeId>, ErrorCode> {
-        let reach = &self.soft.reach;
+        let reach = &self.soft.reachability;
         let is_deposed = |node: &NodeId| {
             reach.cannot_reach(partition.leader, *node) && reach.is_deposed(*node, self.ctx.now)
         };
-        let Some(deposed) = wanted.iter().copied().find(is_deposed) else { return Ok(wanted) };
+        let Some(deposed) = requested_isr.iter().copied().find(is_deposed) else { return Ok(requested_isr) };
         // The leader must not be left with the only copy.
-        let enough = self.rules(topic).min_isr.min(partition.replicas.len()).max(2);
+        let enough = self.election_config(topic).min_isr.min(partition.replicas.len()).max(2);
         match partition.is_in_sync(deposed) {
-            true if wanted.len() > enough => Ok(wanted.into_iter().filter(|node| *node != deposed).collect()),
+            true if requested_isr.len() > enough => {
+                Ok(requested_isr.into_iter().filter(|node| *node != deposed).collect())
+            }
             false if partition.isr.len() >= enough => Err(ErrorCode::INELIGIBLE_REPLICA),
-            _ => Ok(wanted),
+            _ => Ok(requested_isr),
         }
     }
 
@@ -184,7 +187,7 @@ impl DecisionBuilder<'_, '_> {
         let state = self.state;
         let is_led = |partition: &Partition| partition.leader == leader;
         for topic in topics_with(&state.image, &is_led) {
-            let min_isr = self.rules(topic).min_isr;
+            let min_isr = self.election_config(topic).min_isr;
             let may_hand_over =
                 report.unreplicated.as_ref().is_some_and(|topics| !topics.contains(&topic.id));
             for (index, partition) in topic.iter().filter(|(_, partition)| is_led(partition)) {
@@ -195,7 +198,7 @@ impl DecisionBuilder<'_, '_> {
                     |node: &NodeId| state.is_active(*node) && dir_online(&state.image, partition, *node);
                 let live: Vec<NodeId> = partition.replicas.iter().copied().filter(is_live).collect();
                 let min_isr = min_isr.min(partition.replicas.len());
-                match self.soft.reach.remedy(leader, &partition.isr, &live, min_isr) {
+                match self.soft.reachability.remedy(leader, &partition.isr, &live, min_isr) {
                     // The old leader also leaves the ISR, because it may be unable to reach the new one.
                     Some(Remedy::HandOver(to)) if may_hand_over => {
                         self.change_where(
@@ -206,7 +209,7 @@ impl DecisionBuilder<'_, '_> {
                         );
                         let until = self.ctx.now.plus(state.settings.broker_session_timeout_ms);
                         let offset = self.next_record_offset() - 1;
-                        self.soft.reach.deposed.insert(leader, (until, offset));
+                        self.soft.reachability.deposed.insert(leader, (until, offset));
                     }
                     Some(Remedy::Shrink(kept)) if !report.keeps_followers => {
                         self.change(topic, index, |change| change.isr = kept);
@@ -255,11 +258,11 @@ mod tests {
         let mut reach = reach(&[(2, 1)]);
         assert!(reach.is_unreachable_leader(1, &image(&ALL), 7));
         let shrunk = image(&[1, 3]);
-        reach.report(2, [1].into());
+        reach.store_report(2, [1].into());
         reach.forget(3);
         assert!(reach.is_unreachable_leader(1, &shrunk, 7), "the result for this offset is known");
         assert!(!reach.is_unreachable_leader(1, &shrunk, 8));
-        reach.report(3, [1].into());
+        reach.store_report(3, [1].into());
         assert!(reach.is_unreachable_leader(1, &shrunk, 8));
     }
 

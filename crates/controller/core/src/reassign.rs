@@ -52,19 +52,19 @@ impl DecisionBuilder<'_, '_> {
             // Kafka's response to an empty request does not repeat `allow_replication_factor_change`.
             return AlterPartitionReassignmentsResponse::default();
         }
-        let may_grow = request.allow_replication_factor_change;
+        let may_change_factor = request.allow_replication_factor_change;
         let mut response = AlterPartitionReassignmentsResponse::default()
             .with_error_message(None)
-            .with_allow_replication_factor_change(may_grow);
+            .with_allow_replication_factor_change(may_change_factor);
         for topic in &request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for wanted in &topic.partitions {
-                let answer = ReassignablePartitionResponse::default()
-                    .with_partition_index(wanted.partition_index)
+            for requested in &topic.partitions {
+                let result = ReassignablePartitionResponse::default()
+                    .with_partition_index(requested.partition_index)
                     .with_error_message(None);
-                partitions.push(match self.reassign(&topic.name, wanted, request) {
-                    Ok(()) => answer,
-                    Err(error) => answer
+                partitions.push(match self.reassign(&topic.name, requested, request) {
+                    Ok(()) => result,
+                    Err(error) => result
                         .with_error_code(error.code.0)
                         .with_error_message(error.message.as_deref().map(wire)),
                 });
@@ -82,10 +82,10 @@ impl DecisionBuilder<'_, '_> {
     fn reassign(
         &mut self,
         name: &str,
-        wanted: &ReassignablePartition,
+        requested: &ReassignablePartition,
         request: &AlterPartitionReassignmentsRequest,
     ) -> Result<(), ApiError> {
-        let index = wanted.partition_index;
+        let index = requested.partition_index;
         let unknown = |why: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
         let topic = self.image().topic(name).cloned();
         let topic = topic.ok_or_else(|| {
@@ -94,10 +94,10 @@ impl DecisionBuilder<'_, '_> {
         let partition = self.partition(&topic, index);
         let partition =
             partition.ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
-        match &wanted.replicas {
+        match &requested.replicas {
             None => {
                 if request.unknown_tagged_fields.contains_key(&SAFE_CANCEL_TAG) {
-                    check_safe_cancel(&partition, self.rules(&topic).min_isr)?;
+                    check_safe_cancel(&partition, self.election_config(&topic).min_isr)?;
                 }
                 self.cancel(&topic, index, &partition)
             }
@@ -116,13 +116,13 @@ impl DecisionBuilder<'_, '_> {
         index: i32,
         partition: &Partition,
         target: &[NodeId],
-        may_grow: bool,
+        may_change_factor: bool,
     ) -> Result<(), ApiError> {
         self.check_manual_assignment(target, None)?;
         let mut lasting = partition.replicas.clone();
         lasting.extend(without(&partition.adding_replicas, &partition.replicas));
         let factor = without(&lasting, &partition.removing_replicas).len();
-        if !may_grow && target.len() != factor {
+        if !may_change_factor && target.len() != factor {
             let why = format!("The replication factor is changed from {factor} to {}", target.len());
             return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));
         }
@@ -159,7 +159,7 @@ impl DecisionBuilder<'_, '_> {
             return refuse("Invalid replica assignment: addingReplicas contains all replicas.".into());
         };
         // If the ISR consists only of added replicas, the original replicas may lack committed records.
-        if is_unclean && !self.rules(topic).unclean_election {
+        if is_unclean && !self.election_config(topic).unclean_election {
             return refuse(format!(
                 "Unable to revert partition assignment for {}:{index} because it would require an unclean leader \
                  election.",
@@ -196,8 +196,8 @@ pub fn list_reassignments(
                 response.topics.extend(ongoing(topic, topic.iter().map(|(index, _)| index)));
             }
         }
-        Some(wanted) => {
-            for one in wanted {
+        Some(requested) => {
+            for one in requested {
                 if let Some(topic) = image.topic(&one.name) {
                     response.topics.extend(ongoing(topic, one.partition_indexes.iter().copied()));
                 }

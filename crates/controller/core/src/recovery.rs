@@ -126,22 +126,22 @@ impl DecisionBuilder<'_, '_> {
             |it: &Partition| !it.has_leader() && (it.replicas.len() > 1 || it.directories == [INELIGIBLE]);
         let before = std::mem::take(&mut self.soft.recovery.waiting);
         for topic in topics_with(&state.image, &leaderless) {
-            let rules = self.rules(topic);
+            let config = self.election_config(topic);
             for (index, partition) in topic.iter().filter(|(_, partition)| leaderless(partition)) {
                 let id = TopicPartitionId { topic: topic.id, partition: index };
                 let since = before.get(&id).filter(|(epoch, _)| *epoch == partition.leader_epoch);
                 let since = since.map_or(now, |(_, since)| *since);
-                let ballot = self.ballot(id, partition, rules);
-                let has_reports = ballot.has_reports();
+                let candidates = self.candidates(id, partition, config);
+                let has_reports = candidates.has_reports();
                 // The timeout does not apply to a broker that may be dead: the election waits until it sends
                 // a heartbeat or is fenced.
                 let is_in_doubt =
                     |node: &NodeId| state.is_active(*node) && self.soft.recovery.may_be_dead(*node);
                 let has_timed_out =
                     now.since(since) >= timeout_ms && !partition.replicas.iter().any(is_in_doubt);
-                let leader = match rules.unclean_election {
-                    true => ballot.unclean_winner(),
-                    false => ballot.automatic_winner(has_timed_out),
+                let leader = match config.unclean_election {
+                    true => candidates.unclean_winner(),
+                    false => candidates.automatic_winner(has_timed_out),
                 };
                 if self.records.len() >= MAX_ELECTIONS_PER_DECISION {
                     self.soft.timers.set(Timer::Recover, now);
@@ -159,14 +159,19 @@ impl DecisionBuilder<'_, '_> {
     /// reports.
     pub(crate) fn unclean_winner(&mut self, topic: &Topic, index: i32) -> Option<NodeId> {
         let id = TopicPartitionId { topic: topic.id, partition: index };
-        let rules = self.rules(topic);
-        self.ballot(id, &*self.partition(topic, index)?, rules).unclean_winner()
+        let config = self.election_config(topic);
+        self.candidates(id, &*self.partition(topic, index)?, config).unclean_winner()
     }
 
     /// Collects what the controller knows about each replica of a leaderless partition.
-    fn ballot(&self, id: TopicPartitionId, partition: &Partition, rules: ElectionConfig) -> Candidates<'_> {
+    fn candidates(
+        &self,
+        id: TopicPartitionId,
+        partition: &Partition,
+        config: ElectionConfig,
+    ) -> Candidates<'_> {
         let recovery = &self.soft.recovery;
-        let presence = |node| match recovery.report(node, id, partition) {
+        let status_of = |node| match recovery.report(node, id, partition) {
             _ if !self.state.is_active(node) || recovery.may_be_dead(node) => ReplicaStatus::Absent,
             // A replica that has lost records stays marked ineligible until it has resynced from a leader, so
             // its report must count despite the mark.
@@ -178,6 +183,6 @@ impl DecisionBuilder<'_, '_> {
             None if recovery.cannot_report(node) => ReplicaStatus::CannotReport,
             None => ReplicaStatus::Absent,
         };
-        Candidates::new(partition, rules.members(partition), presence)
+        Candidates::new(partition, config.members(partition), status_of)
     }
 }

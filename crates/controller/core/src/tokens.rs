@@ -60,8 +60,8 @@ impl DecisionBuilder<'_, '_> {
         let config = &self.state.settings.config.tokens;
         let now = self.ctx.wall;
         let longest = config.max_lifetime_ms;
-        let wanted = Some(request.max_lifetime_ms).filter(|ms| *ms > 0);
-        let max = now.plus(wanted.map_or(longest, |ms| ms.min(longest)));
+        let requested_ms = Some(request.max_lifetime_ms).filter(|ms| *ms > 0);
+        let max = now.plus(requested_ms.map_or(longest, |ms| ms.min(longest)));
         let expires = max.min(now.plus(config.expiry_time_ms));
         let id = show_id(self.new_id());
         let hmac = token::hmac(&secret, &id);
@@ -96,7 +96,7 @@ impl DecisionBuilder<'_, '_> {
     ) -> RenewDelegationTokenResponse {
         let response = RenewDelegationTokenResponse::default();
         let longest = self.state.settings.config.tokens.expiry_time_ms;
-        let wanted = Some(request.renew_period_ms).filter(|ms| *ms > 0);
+        let requested_ms = Some(request.renew_period_ms).filter(|ms| *ms > 0);
         let found = self.find_token(&request.hmac).and_then(|token| {
             self.check_not_expired(&token)?;
             check_owner(&token, client)?;
@@ -104,7 +104,7 @@ impl DecisionBuilder<'_, '_> {
         });
         match found {
             Ok(token) => {
-                let expires = self.set_expiry(token, wanted.map_or(longest, |ms| ms.min(longest)));
+                let expires = self.set_expiry(token, requested_ms.map_or(longest, |ms| ms.min(longest)));
                 response.with_expiry_timestamp_ms(expires)
             }
             Err(code) => response.with_error_code(code.0),

@@ -35,7 +35,7 @@ fn duplicate_name() -> ApiError {
 
 impl DecisionBuilder<'_, '_> {
     /// Chooses brokers for the replicas of new partitions.
-    fn place(&mut self, what: PlacementSpec) -> Result<Vec<Vec<NodeId>>, ApiError> {
+    fn place(&mut self, spec: PlacementSpec) -> Result<Vec<Vec<NodeId>>, ApiError> {
         // A broker in controlled shutdown gets no new replicas. A fenced broker gets new replicas, because it
         // is expected back.
         let stays = |broker: &&Arc<BrokerRegistration>| broker.fenced || !broker.in_controlled_shutdown;
@@ -46,10 +46,10 @@ impl DecisionBuilder<'_, '_> {
             .map(|broker| UsableBroker { id: broker.id, rack: broker.rack.clone(), fenced: broker.fenced });
         let usable: Vec<UsableBroker> = usable.collect();
         let refuse = |why: &str| {
-            let why = format!("Unable to replicate the partition {} time(s): {why}", what.replication_factor);
+            let why = format!("Unable to replicate the partition {} time(s): {why}", spec.replication_factor);
             ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, why)
         };
-        let placed = place(&usable, what, self.ctx.rng).map_err(|why| refuse(&why))?;
+        let placed = place(&usable, spec, self.ctx.rng).map_err(|why| refuse(&why))?;
         let up = |replicas: &Vec<NodeId>| replicas.iter().any(|node| self.state.is_active(*node));
         if !placed.iter().all(up) {
             return Err(refuse("All brokers are currently fenced or in controlled shutdown."));
@@ -107,8 +107,9 @@ impl DecisionBuilder<'_, '_> {
         replicas: Vec<NodeId>,
     ) -> Result<PartitionRecord, ApiError> {
         let isr: Vec<NodeId> = replicas.iter().filter(|node| self.state.is_active(**node)).copied().collect();
-        let cuts = |node: &NodeId| self.soft.reach.unreachable_count(self.state, &replicas, *node);
-        let Some(leader) = isr.iter().copied().min_by_key(cuts) else {
+        let unreachable_count =
+            |node: &NodeId| self.soft.reachability.unreachable_count(self.state, &replicas, *node);
+        let Some(leader) = isr.iter().copied().min_by_key(unreachable_count) else {
             let message = format!(
                 "All brokers specified in the manual partition assignment for partition {index} are fenced or in \
                  controlled shutdown."

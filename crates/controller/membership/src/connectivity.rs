@@ -47,14 +47,14 @@ pub struct ConnectivityContext {
 }
 
 /// Starts tracking this broker's connectivity. The task sleeps until the cluster has a second broker.
-pub fn start(parts: ConnectivityContext) -> Task {
+pub fn start(context: ConnectivityContext) -> Task {
     Task::start("connectivity", async move {
-        parts.image.watch().until(|image| image.brokers.len() > 1).await;
-        let options = PeerOptions { request_timeout: PROBE_TIMEOUT, ..parts.peers.clone() };
+        context.image.watch().until(|image| image.brokers.len() > 1).await;
+        let options = PeerOptions { request_timeout: PROBE_TIMEOUT, ..context.peers.clone() };
         // The responses to probes are small, so no buffers are kept for large ones.
         let connections = Connections::new(options, 0);
-        let (asked, failures, probes, report) = Default::default();
-        Driver { parts, connections, asked, failures, probes, report }.run().await;
+        let (in_flight, failures, probes, report) = Default::default();
+        Driver { context, connections, in_flight, failures, probes, report }.run().await;
     })
 }
 
@@ -62,10 +62,10 @@ pub fn start(parts: ConnectivityContext) -> Task {
 type ProbeResult = Result<bool, PeerError>;
 
 struct Driver {
-    parts: ConnectivityContext,
+    context: ConnectivityContext,
     connections: Connections<NodeId>,
     /// The brokers with a probe in flight.
-    asked: BTreeSet<NodeId>,
+    in_flight: BTreeSet<NodeId>,
     /// The brokers whose last probe failed. Their connections are kept, because authentication may still be
     /// in progress.
     failures: BTreeSet<NodeId>,
@@ -81,7 +81,7 @@ impl Driver {
         loop {
             tokio::select! {
                 _ = ticks.tick() => self.tick(),
-                Some((id, probed)) = self.probes.next() => self.note(id, probed),
+                Some((id, probed)) = self.probes.next() => self.on_probe_result(id, probed),
             }
             self.publish();
         }
@@ -90,26 +90,26 @@ impl Driver {
     /// Advances the connectivity state, closes connections that are no longer needed, and sends the probes
     /// that are due.
     fn tick(&mut self) {
-        let image = self.parts.image.get();
-        let responses = self.parts.replicas.leader_responses();
+        let image = self.context.image.get();
+        let responses = self.context.replicas.leader_responses();
         let fetched = |id| responses.get(&id).copied();
-        let has_ended = |id, epoch| self.parts.health.has_ended((id, epoch));
-        let replicas = &self.parts.replicas;
+        let has_ended = |id, epoch| self.context.health.has_ended((id, epoch));
+        let replicas = &self.context.replicas;
         let node = replicas.node();
-        let mut rules = replicas.connectivity().state.lock();
-        let due = rules.tick_with(replicas.connectivity().now(), node, &image, &has_ended, &fetched);
-        if rules.heartbeats_are_failing()
-            && let Some(quorum) = &self.parts.quorum
+        let mut state = replicas.connectivity().state.lock();
+        let due = state.tick_with(replicas.connectivity().now(), node, &image, &has_ended, &fetched);
+        if state.heartbeats_are_failing()
+            && let Some(quorum) = &self.context.quorum
         {
             let voters: Vec<NodeId> = quorum.view().voters.iter().map(|voter| voter.id).collect();
-            rules.set_voters(node, &voters);
+            state.set_voters(node, &voters);
         }
         // Probes check whether this broker is fenced only while its own heartbeats fail.
-        let newer_than = if rules.heartbeats_are_failing() { image.position.offset } else { Offset::MAX };
-        drop(rules);
+        let newer_than = if state.heartbeats_are_failing() { image.position.offset } else { Offset::MAX };
+        drop(state);
         self.failures.retain(|id| image.broker(*id).is_some());
         self.connections
-            .retain(|id| due.contains(id) || self.asked.contains(id) || self.failures.contains(id));
+            .retain(|id| due.contains(id) || self.in_flight.contains(id) || self.failures.contains(id));
         for id in due {
             self.send(&image, id, newer_than);
         }
@@ -117,7 +117,7 @@ impl Driver {
 
     /// Sends a probe, unless one is in flight.
     fn send(&mut self, image: &Image, id: NodeId, newer_than: Offset) {
-        let replicas = &self.parts.replicas;
+        let replicas = &self.context.replicas;
         let Some(peer) = self.connections.to_broker(image, id, &replicas.config().listeners.to_brokers)
         else {
             return;
@@ -125,24 +125,24 @@ impl Driver {
         // A slow identity provider does not make the other broker unreachable. A self-fenced broker needs to
         // authenticate, however, to learn whether the controller has fenced it.
         if peer.waits_for_credential() && !replicas.is_self_fenced() {
-            replicas.connectivity().state.lock().answered(id);
+            replicas.connectivity().state.lock().on_probe_response(id);
         }
-        if self.asked.insert(id) {
+        if self.in_flight.insert(id) {
             self.probes
                 .push(probe(peer, replicas.node(), newer_than).map(move |probed| (id, probed)).boxed());
         }
     }
 
     /// Passes the result of a probe to the connectivity state.
-    fn note(&mut self, id: NodeId, probed: ProbeResult) {
-        self.asked.remove(&id);
+    fn on_probe_result(&mut self, id: NodeId, probed: ProbeResult) {
+        self.in_flight.remove(&id);
         self.failures.remove(&id);
         match probed {
             Ok(shows_fenced) => {
-                let mut rules = self.parts.replicas.connectivity().state.lock();
-                rules.answered(id);
+                let mut state = self.context.replicas.connectivity().state.lock();
+                state.on_probe_response(id);
                 if shows_fenced {
-                    rules.seen_fenced(id);
+                    state.record_fenced_by(id);
                 }
             }
             Err(error) => {
@@ -155,13 +155,13 @@ impl Driver {
     /// Acts on the connectivity state: notifies the heartbeat task of a changed report, and starts or ends
     /// self-fencing.
     fn publish(&mut self) {
-        let connectivity = self.parts.replicas.connectivity();
+        let connectivity = self.context.replicas.connectivity();
         let report = connectivity.state.lock().report();
         if report != self.report {
             self.report = report;
             connectivity.report_changed.notify_one();
         }
-        let node = self.parts.replicas.node();
+        let node = self.context.replicas.node();
         let self_fence_reason = connectivity.state.lock().self_fence_reason();
         match (self_fence_reason, connectivity.set_self_fenced(self_fence_reason.is_some())) {
             (Some(why), false) => {
@@ -170,7 +170,7 @@ impl Driver {
                      reports itself as not ready and closes client connections. Check the network between \
                      this node and the others"
                 );
-                (self.parts.end_requests)();
+                (self.context.end_requests)();
             }
             (None, true) => info!("Broker {node} serves clients again"),
             _ => {}

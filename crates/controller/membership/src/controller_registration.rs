@@ -38,7 +38,7 @@ pub fn register(
         let mut backoff = BACKOFF;
         loop {
             match controller.send(request.clone()).await {
-                Ok(answer) if answer.error_code == 0 => {
+                Ok(response) if response.error_code == 0 => {
                     let mut watch = image.watch();
                     if tokio::time::timeout(Duration::from_secs(5), watch.until(is_registered)).await.is_ok()
                     {
@@ -46,7 +46,7 @@ pub fn register(
                         return;
                     }
                 }
-                Ok(answer) if answer.error_code == ErrorCode::UNSUPPORTED_VERSION.0 => {
+                Ok(response) if response.error_code == ErrorCode::UNSUPPORTED_VERSION.0 => {
                     let needed = MIN_RELEASE_FOR_CONTROLLER_CLIENTS.name;
                     info!(
                         "[ControllerRegistrationManager id={node_id}] Waiting for metadata.version {needed}"
@@ -57,9 +57,9 @@ pub fn register(
                         .until(|image| level(image) >= MIN_RELEASE_FOR_CONTROLLER_CLIENTS.level)
                         .await;
                 }
-                Ok(answer) => warn!(
+                Ok(response) => warn!(
                     "[ControllerRegistrationManager id={node_id}] The active controller refused to register this controller: {}",
-                    ErrorCode(answer.error_code)
+                    ErrorCode(response.error_code)
                 ),
                 // There is no active controller yet.
                 Err(_) => {}

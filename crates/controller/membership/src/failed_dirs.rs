@@ -13,8 +13,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 pub struct DirWatch {
     replicas: Arc<ReplicaManager>,
     changed: watch::Receiver<usize>,
-    all: Vec<String>,
-    metadata: PathBuf,
+    log_dirs: Vec<String>,
+    metadata_dir: PathBuf,
     /// `log.dir.failure.timeout.ms`.
     timeout: Duration,
     /// Number of failed directories that have been reported to the controller.
@@ -24,19 +24,19 @@ pub struct DirWatch {
 }
 
 impl DirWatch {
-    /// Watches the log directories of these replicas. `metadata` is the one that holds the metadata log.
+    /// Watches the log directories of these replicas. `metadata_dir` is the one that holds the metadata log.
     pub fn new(
         replicas: Arc<ReplicaManager>,
         config: &BrokerConfig,
         settings: &Settings,
-        metadata: PathBuf,
+        metadata_dir: PathBuf,
     ) -> Self {
         let timeout = settings.text("log.dir.failure.timeout.ms").and_then(|text| text.trim().parse().ok());
         Self {
             changed: replicas.watch_failed_dirs(),
             replicas,
-            all: config.dirs.log_dirs.clone(),
-            metadata,
+            log_dirs: config.dirs.log_dirs.clone(),
+            metadata_dir,
             timeout: Duration::from_millis(timeout.unwrap_or(30_000)),
             reported: 0,
             unreported_since: None,
@@ -44,14 +44,14 @@ impl DirWatch {
     }
 
     /// Waits until a log directory fails.
-    pub async fn failed(&mut self) {
+    pub async fn wait_for_failure(&mut self) {
         if self.changed.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
     /// Records that a heartbeat has reported this number of failed directories to the controller.
-    pub fn reported(&mut self, dirs: usize) {
+    pub fn record_reported(&mut self, dirs: usize) {
         self.reported = self.reported.max(dirs);
     }
 
@@ -59,23 +59,23 @@ impl DirWatch {
     pub async fn until_fatal(&mut self) -> String {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            if let Some(why) = self.fatal(Instant::now()) {
+            if let Some(why) = self.check_fatal(Instant::now()) {
                 return why;
             }
         }
     }
 
     /// Returns the reason why the process has to exit, in Kafka's words, or `None` if it can continue.
-    pub fn fatal(&mut self, now: Instant) -> Option<String> {
+    pub fn check_fatal(&mut self, now: Instant) -> Option<String> {
         let failed = self.replicas.failed_dirs();
-        if failed >= self.all.len() {
+        if failed >= self.log_dirs.len() {
             return Some(format!(
                 "Shutdown broker because all log dirs in {} have failed",
-                self.all.join(", ")
+                self.log_dirs.join(", ")
             ));
         }
-        if self.replicas.is_dir_offline(&self.metadata) {
-            let dir = self.metadata.display();
+        if self.replicas.is_dir_offline(&self.metadata_dir) {
+            let dir = self.metadata_dir.display();
             return Some(format!("Shutdown broker because the metadata log dir {dir} has failed"));
         }
         if self.replicas.offline_dir_ids().len() <= self.reported {

@@ -36,7 +36,7 @@ pub struct PeerHealth {
     table: Mutex<HashMap<BrokerIncarnation, Health>>,
     /// Notified when a broker is no longer missing, that is, when [`Self::clear_missing`] ends a loss of
     /// contact.
-    found: Notify,
+    missing_cleared: Notify,
 }
 
 /// What is known about one process.
@@ -47,49 +47,52 @@ struct Health {
     /// This controller's latest idle connection to the process, which may have been closed.
     idle: Option<Arc<LivenessConnection>>,
     /// When contact was lost. Cleared once the process responds or the controller has handled the loss.
-    missing: Option<Instant>,
+    missing_since: Option<Instant>,
     /// True if the process closed its connection in an orderly way and its port then refused a new one. A
     /// firewall can refuse connections too, but it resets the open ones. Later timeouts do not clear this
     /// flag, because a container's address disappears soon after its process exits.
     has_ended: bool,
     /// When this node learned that the lost broker was fenced.
-    gone: Option<Instant>,
+    fenced_at: Option<Instant>,
 }
 
 impl Health {
     fn was_recently_fenced(&self) -> bool {
-        self.gone.is_some_and(|at| at.elapsed() < LINGER)
+        self.fenced_at.is_some_and(|at| at.elapsed() < LINGER)
     }
 
     fn is_needed(&self) -> bool {
-        self.probes.is_some() || self.idle.is_some() || self.missing.is_some() || self.was_recently_fenced()
+        self.probes.is_some()
+            || self.idle.is_some()
+            || self.missing_since.is_some()
+            || self.was_recently_fenced()
     }
 }
 
 impl PeerHealth {
     /// Creates an empty table. `image` shows the controller's decisions.
     pub fn new(image: Arc<ImageCell>) -> Self {
-        Self { image, table: Mutex::default(), found: Notify::new() }
+        Self { image, table: Mutex::default(), missing_cleared: Notify::new() }
     }
 
     /// Records that the connection to a broker was lost, or that its port refuses connections.
     pub fn mark_missing(&self, process: BrokerIncarnation) {
-        self.update(process, |health| _ = health.missing.get_or_insert_with(Instant::now));
+        self.update(process, |health| _ = health.missing_since.get_or_insert_with(Instant::now));
     }
 
     /// Records that a broker has responded, or that the controller has handled its loss.
     pub fn clear_missing(&self, process: BrokerIncarnation) {
         self.update(process, |health| {
             health.has_ended = false;
-            if health.missing.take().is_some() {
-                self.found.notify_waiters();
+            if health.missing_since.take().is_some() {
+                self.missing_cleared.notify_waiters();
             }
         });
     }
 
     /// Records that a broker was fenced because it was lost.
     pub fn mark_fenced(&self, process: BrokerIncarnation) {
-        self.update(process, |health| health.gone = Some(Instant::now()));
+        self.update(process, |health| health.fenced_at = Some(Instant::now()));
     }
 
     /// True if the process has exited, but the controller has not fenced it yet.
@@ -114,10 +117,10 @@ impl PeerHealth {
         let mut tasks: HashMap<NodeId, (Arc<BrokerRegistration>, Option<Task>)> = HashMap::new();
         loop {
             let brokers = images.get().brokers.clone();
-            tasks.retain(|id, (known, _)| {
+            tasks.retain(|id, (watched, _)| {
                 let now = brokers.get(id);
                 now.is_some_and(|now| {
-                    !now.fenced && now.epoch == known.epoch && now.listeners == known.listeners
+                    !now.fenced && now.epoch == watched.epoch && now.listeners == watched.listeners
                 })
             });
             for broker in brokers.values().filter(|broker| !broker.fenced && broker.id != own) {

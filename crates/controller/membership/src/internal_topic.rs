@@ -69,7 +69,7 @@ pub async fn create(
     settings: impl Fn(usize) -> CreatableTopic,
     remedy: &str,
 ) {
-    let trouble = WarnEachMinute::default();
+    let warning = WarnEachMinute::default();
     for attempt in 1_u64.. {
         let topic = settings(image.get().brokers.len());
         let name = topic.name.to_string();
@@ -80,7 +80,7 @@ pub async fn create(
         }
         match controller.create_topic(topic).await {
             Ok(true) => info!("Created {name} with the replication factor {replicas}"),
-            Err(reason) if attempt > MANY_FAILED_CREATIONS && trouble.warns(clock.ticks()) => {
+            Err(reason) if attempt > MANY_FAILED_CREATIONS && warning.warns(clock.ticks()) => {
                 warn!("{name} cannot be created: {reason}. {remedy}");
             }
             _ => {}
@@ -108,10 +108,11 @@ pub async fn follow<S: Subscriber>(
     let mut stop = pin!(stop);
     let mut is_stopped = false;
     while !is_stopped {
-        let known = leaders_in(&image.get());
-        let tasks: Vec<Task> = subscriber.assign(known.0, &known.1).into_iter().map(start).collect();
+        let id_and_leaders = leaders_in(&image.get());
+        let tasks: Vec<Task> =
+            subscriber.assign(id_and_leaders.0, &id_and_leaders.1).into_iter().map(start).collect();
         tokio::select! {
-            _ = images.until(|image| leaders_in(image) != known) => {}
+            _ = images.until(|image| leaders_in(image) != id_and_leaders) => {}
             () = &mut stop => is_stopped = true,
         }
         tasks.iter().for_each(Task::stop);
@@ -123,18 +124,18 @@ pub async fn follow<S: Subscriber>(
 
 /// Reads one source forever, and backs off after failures.
 async fn keep_reading<S: Subscriber>(subscriber: Arc<S>, source: S::Source, clock: Arc<dyn Clock>) {
-    let trouble = WarnEachMinute::default();
+    let warning = WarnEachMinute::default();
     let mut failures = 0;
     loop {
         if let Err(reason) = subscriber.advance(&source).await {
             failures = MANY_FAILED_READS.min(failures + 1);
-            if failures == MANY_FAILED_READS && trouble.warns(clock.ticks()) {
+            if failures == MANY_FAILED_READS && warning.warns(clock.ticks()) {
                 warn!("{} cannot read {}: {reason}", S::FEATURE, S::TOPIC);
             }
             sleep(READ_BACKOFF * failures).await;
         } else {
             failures = 0;
-            if trouble.resolve() {
+            if warning.resolve() {
                 info!("{} can read {} again", S::FEATURE, S::TOPIC);
             }
             ottla_service::yield_now().await;

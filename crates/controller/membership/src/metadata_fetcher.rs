@@ -134,12 +134,12 @@ pub fn start(
     let (leader, leader_receiver) = watch::channel(None);
     let (version, kraft_version) = watch::channel(0);
     let (error, error_receiver) = watch::channel(None);
-    let logged = None;
+    let last_warning = None;
     let has_fetched = false;
     let first_ms = i64::from(quorum.retry_backoff_ms);
     let retry = Backoff::from_millis(first_ms, MAX_RETRY_MS.max(first_ms));
     let runner =
-        Runner { observer, store, publish, connections, retry, leader, version, logged, has_fetched };
+        Runner { observer, store, publish, connections, retry, leader, version, last_warning, has_fetched };
     let runtime = tokio::runtime::Handle::current();
     let thread = Thread::start("metadata-fetch", move || {
         if let Err(problem) = runtime.block_on(runner.run(stopping)) {
@@ -174,7 +174,7 @@ struct Runner {
     /// The quorum's `kraft.version`.
     version: watch::Sender<i16>,
     /// The last warning that was logged, so that it is not repeated.
-    logged: Option<String>,
+    last_warning: Option<String>,
     /// True once a leader has served a fetch of its log.
     has_fetched: bool,
 }
@@ -192,15 +192,15 @@ impl Runner {
                 synced_at = tokio::time::Instant::now();
             }
             let target = self.observer.target();
-            let answer = tokio::select! {
-                answer = self.exchange(&target) => answer,
+            let result = tokio::select! {
+                result = self.exchange(&target) => result,
                 _ = stopping.wait_for(|stop| *stop) => break,
             };
-            let action = match answer {
+            let action = match result {
                 Ok(action) => action,
                 Err(problem) => {
                     debug!("A request to the controller at {}:{} failed: {problem}", target.0, target.1);
-                    self.observer.failed();
+                    self.observer.record_failure();
                     Action::Wait(None)
                 }
             };
@@ -231,13 +231,13 @@ impl Runner {
         };
         match observer.next_request() {
             NextRequest::Log => {
-                let (_, answer) = peer.request(FETCH, |version| observer.fetch(end, version)).await?;
-                Ok(self.observer.fetched(answer, end))
+                let (_, response) = peer.request(FETCH, |version| observer.fetch(end, version)).await?;
+                Ok(self.observer.on_fetch_response(response, end))
             }
             NextRequest::Snapshot { id, position } => {
                 let request = |version| observer.fetch_snapshot(id, position, version);
-                let (_, answer) = peer.request(FETCH_SNAPSHOT, request).await?;
-                Ok(self.observer.fetched_snapshot(answer))
+                let (_, response) = peer.request(FETCH_SNAPSHOT, request).await?;
+                Ok(self.observer.on_fetch_snapshot_response(response))
             }
         }
     }
@@ -276,14 +276,14 @@ impl Runner {
         };
         match accepted {
             Ok(()) => {
-                self.logged = None;
+                self.last_warning = None;
                 Ok(true)
             }
             Err(problem) => {
-                self.observer.failed();
-                if self.logged.as_ref() != Some(&problem) {
+                self.observer.record_failure();
+                if self.last_warning.as_ref() != Some(&problem) {
                     warn!("{problem}");
-                    self.logged = Some(problem);
+                    self.last_warning = Some(problem);
                 }
                 Ok(false)
             }

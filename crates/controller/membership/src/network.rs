@@ -34,7 +34,7 @@ const RETRY_MS: i64 = 3_000;
 /// Timeout of a round. A node that has not responded by then counts as silent.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of a response in bytes. A larger one closes the connection.
-const MAX_ANSWER_BYTES: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// The components of a node that [`NetworkWatch`] needs.
 pub struct NetworkContext {
@@ -54,30 +54,30 @@ pub struct NetworkContext {
 
 /// Requests the time from other nodes, and handles their requests.
 pub struct NetworkWatch {
-    parts: NetworkContext,
+    context: NetworkContext,
     brokers: Connections<NodeId>,
     controllers: Connections<NodeId>,
 }
 
 /// The conditions under which a round began. If they change, the next round starts early.
 struct RoundConditions {
-    machine: ClockOffset,
+    machine_clock: ClockOffset,
     witnesses: Vec<PeerId>,
 }
 
 impl RoundConditions {
-    fn is_like(&self, other: &Self) -> bool {
-        self.machine.agrees(other.machine) && self.witnesses == other.witnesses
+    fn matches(&self, other: &Self) -> bool {
+        self.machine_clock.agrees(other.machine_clock) && self.witnesses == other.witnesses
     }
 }
 
 impl NetworkWatch {
     /// Returns an instance that handles requests, but sends none until it is started.
-    pub fn new(parts: NetworkContext) -> Arc<Self> {
+    pub fn new(context: NetworkContext) -> Arc<Self> {
         let connections = |options: &PeerOptions| {
             let options = PeerOptions {
                 request_timeout: ROUND_TIMEOUT,
-                max_response_bytes: MAX_ANSWER_BYTES,
+                max_response_bytes: MAX_RESPONSE_BYTES,
                 // Keep this short, because rounds are already spaced out and a broker's startup waits for
                 // one.
                 backoff: Backoff::from_millis(10, 10),
@@ -87,22 +87,22 @@ impl NetworkWatch {
             };
             Connections::new(options, 0)
         };
-        let brokers = connections(&parts.brokers);
-        let controllers = connections(&parts.controllers);
-        Arc::new(Self { parts, brokers, controllers })
+        let brokers = connections(&context.brokers);
+        let controllers = connections(&context.controllers);
+        Arc::new(Self { context, brokers, controllers })
     }
 
     /// Starts the rounds.
     pub fn start(self: Arc<Self>, controller: ActiveController, metrics: Arc<ClockMetrics>) -> Task {
         Task::start("clock", async move {
-            let clock = &self.parts.clock;
-            let notices = ClockReporter::new(metrics, clock.ticks());
+            let clock = &self.context.clock;
+            let reporter = ClockReporter::new(metrics, clock.ticks());
             loop {
-                let basis = self.basis(&controller);
+                let conditions = self.round_conditions(&controller);
                 // This round is not urgent, so it waits for all witnesses.
-                let round = self.round(&controller, false).await;
-                notices.update(clock.corrector(), clock.ticks());
-                self.pause(&controller, &basis, &round).await;
+                let round = self.run_round(&controller, false).await;
+                reporter.update(clock.corrector(), clock.ticks());
+                self.wait_for_next_round(&controller, &conditions, &round).await;
             }
         })
     }
@@ -110,30 +110,35 @@ impl NetworkWatch {
     /// Checks the clock now, unless it is confirmed. A broker calls this before it writes any timestamp.
     pub fn check_clock<'a>(&'a self, controller: &'a ActiveController) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if self.parts.clock.corrector().confirmed().is_none() {
+            if self.context.clock.corrector().confirmed().is_none() {
                 // An urgent round, which ends as soon as a majority agrees.
-                self.round(controller, true).await;
+                self.run_round(controller, true).await;
             }
         })
     }
 
-    fn basis(&self, controller: &ActiveController) -> RoundConditions {
+    fn round_conditions(&self, controller: &ActiveController) -> RoundConditions {
         let witnesses = self.witnesses(controller).iter().map(|witness| witness.id).collect();
-        RoundConditions { machine: self.parts.clock.machine(), witnesses }
+        RoundConditions { machine_clock: self.context.clock.machine(), witnesses }
     }
 
     /// Waits until the round after `last` is due.
-    async fn pause(&self, controller: &ActiveController, basis: &RoundConditions, last: &ClockRound) {
-        let clock = &self.parts.clock;
+    async fn wait_for_next_round(
+        &self,
+        controller: &ActiveController,
+        conditions: &RoundConditions,
+        last: &ClockRound,
+    ) {
+        let clock = &self.context.clock;
         // Without other nodes there is no clock to compare with, so wait until one appears in the metadata.
         if last.connectivity == Connectivity::Alone {
-            self.parts.image.watch().until(|image| self.knows_others(image)).await;
+            self.context.image.watch().until(|image| self.knows_others(image)).await;
             return;
         }
-        let keeper = clock.corrector();
-        let pause_ms = if keeper.is_expiry_paused() && last.connectivity == Connectivity::Isolated {
+        let corrector = clock.corrector();
+        let pause_ms = if corrector.is_expiry_paused() && last.connectivity == Connectivity::Isolated {
             0
-        } else if keeper.confirmed().is_none() || keeper.is_skewed() || last.silent > 0 {
+        } else if corrector.confirmed().is_none() || corrector.is_skewed() || last.silent > 0 {
             RETRY_MS
         } else {
             INTERVAL_MS
@@ -142,22 +147,23 @@ impl NetworkWatch {
         loop {
             sleep(TICK).await;
             clock.observe();
-            if clock.ticks() >= due || !basis.is_like(&self.basis(controller)) {
+            if clock.ticks() >= due || !conditions.matches(&self.round_conditions(controller)) {
                 return;
             }
         }
     }
 
     /// Queries the witnesses and sets the clock. An urgent round ends as soon as a majority agrees.
-    async fn round(&self, controller: &ActiveController, is_urgent: bool) -> ClockRound {
-        let clock = &self.parts.clock;
+    async fn run_round(&self, controller: &ActiveController, is_urgent: bool) -> ClockRound {
+        let clock = &self.context.clock;
         let witnesses = self.witnesses(controller);
-        let connectivity = self.company(controller);
+        let connectivity = self.assumed_connectivity(controller);
         let mut round = ClockRound { connectivity, readings: Vec::new(), silent: witnesses.len() };
         let deadline = Instant::now() + ROUND_TIMEOUT;
-        let mut asked: FuturesUnordered<_> = witnesses.iter().map(|witness| self.ask_time(witness)).collect();
-        while let Ok(Some(told)) = timeout_at(deadline, asked.next()).await {
-            match told {
+        let mut requests: FuturesUnordered<_> =
+            witnesses.iter().map(|witness| self.ask_time(witness)).collect();
+        while let Ok(Some(response)) = timeout_at(deadline, requests.next()).await {
+            match response {
                 TimeResponse::Time(reading) => round.readings.push(reading),
                 TimeResponse::NoTime => {}
                 TimeResponse::NoResponse => continue,
@@ -176,11 +182,11 @@ impl NetworkWatch {
     }
 
     /// Returns this node's connectivity, assuming that no other node responds.
-    fn company(&self, controller: &ActiveController) -> Connectivity {
+    fn assumed_connectivity(&self, controller: &ActiveController) -> Connectivity {
         // Only the active controller can be sure that its image has all nodes.
         let quorum = controller.access().quorum.as_ref();
         match quorum.is_some_and(|quorum| quorum.status().borrow().is_active) {
-            true if self.knows_others(&self.parts.image.get()) => Connectivity::Connected,
+            true if self.knows_others(&self.context.image.get()) => Connectivity::Connected,
             true => Connectivity::Alone,
             false => Connectivity::Isolated,
         }

@@ -54,7 +54,7 @@ pub trait BrokerConnections: Send + Sync + 'static {
     fn is_connected(&self, broker: NodeId) -> bool;
 
     /// Records that a node has connected through a proxy, which has this address.
-    fn proxied(&self, _proxy: IpAddr) {}
+    fn record_proxy(&self, _proxy: IpAddr) {}
 }
 
 /// Ignores heartbeats.
@@ -75,7 +75,7 @@ pub struct BrokerLossDetector {
     image: Arc<ImageCell>,
     clock: Arc<dyn Clock>,
     /// The controller's idle connections to the brokers' ports, which provide the second and third signs.
-    ports: Arc<IdleConnections>,
+    idle_connections: Arc<IdleConnections>,
     /// Connections of the last heartbeats, with the broker epochs.
     connections: Mutex<PeerConnections<i64>>,
     /// True once a node has connected through a proxy.
@@ -104,20 +104,22 @@ impl BrokerLossDetector {
         health: Arc<PeerHealth>,
     ) -> Arc<Self> {
         let node_id = config.node_id;
-        let ports = Arc::new(IdleConnections::new(config.listeners.inter_broker.clone(), peers, health));
-        Task::start("broker-ports", ports.clone().follow(node_id)).detach();
+        let idle_connections =
+            Arc::new(IdleConnections::new(config.listeners.inter_broker.clone(), peers, health));
+        Task::start("broker-ports", idle_connections.clone().follow(node_id)).detach();
         let connections = Mutex::default();
         let has_proxy = AtomicBool::new(false);
-        let presence = Arc::new(Self { node_id, quorum, image, clock, ports, connections, has_proxy });
-        Task::start("broker-presence", presence.clone().check_all_in_new_terms()).detach();
-        presence
+        let detector =
+            Arc::new(Self { node_id, quorum, image, clock, idle_connections, connections, has_proxy });
+        Task::start("broker-presence", detector.clone().check_all_in_new_terms()).detach();
+        detector
     }
 
     /// Reports that a connection of the controller listener has ended.
-    pub fn closed(self: &Arc<Self>, connection: u64) {
+    pub fn on_connection_closed(self: &Arc<Self>, connection: u64) {
         // If the quorum's leader used this connection, the voters start an election.
         self.quorum.connection_closed(connection);
-        let Some((id, epoch)) = self.connections.lock().closed(connection) else { return };
+        let Some((id, epoch)) = self.connections.lock().record_close(connection) else { return };
         debug!("The connection of the last heartbeat of broker {id} was closed");
         let term = self.quorum.status().borrow().epoch;
         spawn_job(self.clone().check(Suspect { id, epoch, since: self.clock.ticks(), term }));
@@ -137,8 +139,8 @@ impl BrokerLossDetector {
             *self.connections.lock() = PeerConnections::default();
             let since = self.clock.ticks();
             let image = self.image.get();
-            for known in image.alive_brokers().filter(|known| known.id != self.node_id) {
-                let suspect = Suspect { id: known.id, epoch: known.epoch, since, term };
+            for registration in image.alive_brokers().filter(|registration| registration.id != self.node_id) {
+                let suspect = Suspect { id: registration.id, epoch: registration.epoch, since, term };
                 spawn_job(self.clone().check(suspect));
             }
         }
@@ -148,9 +150,9 @@ impl BrokerLossDetector {
     async fn check(self: Arc<Self>, suspect: Suspect) {
         while self.is_still_suspected(suspect) {
             let Some(closed) = self.closed_by_broker(suspect).await else { continue };
-            match self.ports.connect(closed.socket()).await {
+            match self.idle_connections.connect(closed.socket()).await {
                 // An exiting process may accept a connection and then reset it.
-                Ok(contact) => drop(timeout(CHECK_INTERVAL, contact.lost()).await),
+                Ok(connection) => drop(timeout(CHECK_INTERVAL, connection.lost()).await),
                 Err(e) if e.kind() == io::ErrorKind::ConnectionReset => {}
                 Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => return self.report(suspect).await,
                 Err(e) => {
@@ -165,7 +167,7 @@ impl BrokerLossDetector {
     /// [`CHECK_INTERVAL`].
     async fn closed_by_broker(&self, suspect: Suspect) -> Option<Arc<LivenessConnection>> {
         let deadline = Instant::now() + CHECK_INTERVAL;
-        if let Some(idle) = self.ports.get((suspect.id, suspect.epoch))
+        if let Some(idle) = self.idle_connections.get((suspect.id, suspect.epoch))
             && timeout_at(deadline, idle.lost()).await.is_ok()
             && idle.was_closed_by_peer()
         {
@@ -179,7 +181,7 @@ impl BrokerLossDetector {
     async fn report(&self, suspect: Suspect) {
         let Suspect { id, epoch, since, .. } = suspect;
         // Discard the evidence, so that a wrong conclusion is not drawn from it a second time.
-        self.ports.forget((id, epoch));
+        self.idle_connections.forget((id, epoch));
         if !self.is_still_suspected(suspect) {
             return;
         }
@@ -199,15 +201,17 @@ impl BrokerLossDetector {
             && status.epoch == suspect.term
             && !self.has_proxy.load(Ordering::Acquire)
             && !self.is_connected(suspect.id)
-            && image.broker(suspect.id).is_some_and(|known| known.epoch == suspect.epoch && known.is_active())
+            && image
+                .broker(suspect.id)
+                .is_some_and(|registration| registration.epoch == suspect.epoch && registration.is_active())
     }
 }
 
 impl BrokerConnections for BrokerLossDetector {
     fn heartbeat(&self, connection: u64, broker: NodeId, epoch: i64) {
         // A replaced process may still send heartbeats, with its old epoch.
-        if self.image.get().broker(broker).is_some_and(|known| known.epoch == epoch) {
-            self.connections.lock().heard(connection, broker, epoch);
+        if self.image.get().broker(broker).is_some_and(|registration| registration.epoch == epoch) {
+            self.connections.lock().record_message(connection, broker, epoch);
         }
     }
 
@@ -215,7 +219,7 @@ impl BrokerConnections for BrokerLossDetector {
         self.connections.lock().get(broker).is_some()
     }
 
-    fn proxied(&self, proxy: IpAddr) {
+    fn record_proxy(&self, proxy: IpAddr) {
         if !self.has_proxy.swap(true, Ordering::AcqRel) {
             info!(
                 "A node connects through a proxy at {proxy}. This controller cannot tell a restart of the proxy \

@@ -31,9 +31,9 @@ const WAITING_INTERVAL: Duration = Duration::from_millis(20);
 /// Delay before the next heartbeat after a failed one.
 const FAILED_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a controlled shutdown waits for a response from the controller.
-const UNANSWERED_SHUTDOWN: Duration = Duration::from_secs(5);
+const SHUTDOWN_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a controlled shutdown waits for the leadership of all partitions to move to other brokers.
-const SHUTDOWN: Duration = Duration::from_secs(60);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The components of this node that registration and heartbeats need.
 #[derive(Clone)]
@@ -52,7 +52,7 @@ pub struct Registration {
     node_id: NodeId,
     epoch: i64,
     request: Arc<BrokerRegistrationRequest>,
-    links: RegistrationContext,
+    context: RegistrationContext,
 }
 
 /// Registers this broker, retrying until `initial.broker.registration.timeout.ms` expires.
@@ -65,7 +65,7 @@ pub struct Registration {
 pub fn register(
     config: &BrokerConfig,
     request: BrokerRegistrationRequest,
-    links: RegistrationContext,
+    context: RegistrationContext,
 ) -> BoxFuture<'_, Result<Registration>> {
     Box::pin(async move {
         let timeout = config.initial_broker_registration_timeout_ms.max(0).unsigned_abs();
@@ -75,15 +75,15 @@ pub fn register(
         let mut backoff = BACKOFF;
         let warnings = WarnOnce::default();
         loop {
-            let code = match links.controller.send(request.clone()).await {
-                Ok(answer) if answer.error_code == 0 => {
-                    let epoch = answer.broker_epoch;
+            let code = match context.controller.send(request.clone()).await {
+                Ok(response) if response.error_code == 0 => {
+                    let epoch = response.broker_epoch;
                     info!(
                         "[BrokerLifecycleManager id={node_id}] Successfully registered broker {node_id} with broker epoch {epoch}"
                     );
-                    return Ok(Registration { node_id, epoch, request: Arc::new(request), links });
+                    return Ok(Registration { node_id, epoch, request: Arc::new(request), context });
                 }
-                Ok(answer) => ErrorCode(answer.error_code),
+                Ok(response) => ErrorCode(response.error_code),
                 Err(code) => code,
             };
             let why = explain(config, &request.cluster_id, code);
@@ -166,10 +166,10 @@ pub fn request(
 ) -> BrokerRegistrationRequest {
     // Sending the previous epoch promises that no record is missing (KIP-966). It is known only after a clean
     // shutdown, and only if all log directories agree on it.
-    let is_whole = replicas.failed_dirs() == 0 && !replicas.started_with_loss();
+    let has_all_records = replicas.failed_dirs() == 0 && !replicas.started_with_loss();
     let mut epochs = dirs.iter().map(LogDir::previous_broker_epoch);
     let first = epochs.next().flatten();
-    let previous = first.filter(|first| epochs.all(|epoch| epoch == Some(*first)) && is_whole);
+    let previous = first.filter(|first| epochs.all(|epoch| epoch == Some(*first)) && has_all_records);
     registration_request(config.node_id, cluster_id, incarnation)
         .with_listeners(advertised(listeners))
         .with_rack(config.rack.as_deref().map(wire))
@@ -201,7 +201,7 @@ impl Registration {
         Box::pin(async move {
             loop {
                 match self.heartbeat(false).await {
-                    Ok(answer) if !answer.is_fenced => break,
+                    Ok(response) if !response.is_fenced => break,
                     Ok(_) => sleep(WAITING_INTERVAL).await,
                     Err(e) => {
                         warn!("[BrokerLifecycleManager id={}] {e:#}", self.node_id);
@@ -209,7 +209,7 @@ impl Registration {
                     }
                 }
             }
-            let mut watch = self.links.image.watch();
+            let mut watch = self.context.image.watch();
             watch.until(|image| image.broker(self.node_id).is_some_and(|broker| !broker.fenced)).await;
             // Test containers wait for this line.
             info!(
@@ -227,7 +227,7 @@ impl Registration {
     /// next startup.
     pub fn advertise(&self, listeners: Vec<Endpoint>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let RegistrationContext { controller, image, replicas } = &self.links;
+            let RegistrationContext { controller, image, replicas } = &self.context;
             let id = self.node_id;
             if image.load().feature_level(feature::METADATA_VERSION) < directory::LEVEL {
                 return warn!(
@@ -239,9 +239,9 @@ impl Registration {
                 .with_log_dirs(replicas.online_dir_ids());
             let mut backoff = BACKOFF;
             // A replaced process must not register again: it would take the id from its successor.
-            while image.get().broker(id).is_none_or(|known| known.epoch <= self.epoch) {
+            while image.get().broker(id).is_none_or(|registered| registered.epoch <= self.epoch) {
                 let code = match controller.send(request.clone()).await {
-                    Ok(answer) => ErrorCode(answer.error_code),
+                    Ok(response) => ErrorCode(response.error_code),
                     Err(code) => code,
                 };
                 if code == ErrorCode::NONE {
@@ -265,7 +265,7 @@ impl Registration {
                 && image.broker(self.node_id).is_some_and(|own| own.log_dirs.is_empty())
         };
         Box::pin(async move {
-            self.links.image.watch().until(lacks_dirs).await;
+            self.context.image.watch().until(lacks_dirs).await;
         })
     }
 
@@ -273,7 +273,7 @@ impl Registration {
     /// fields carry the broker's log reports and its connectivity. An error code in the response is returned
     /// as an error.
     async fn heartbeat(&self, shut_down: bool) -> Result<BrokerHeartbeatResponse> {
-        let RegistrationContext { controller, image, replicas } = &self.links;
+        let RegistrationContext { controller, image, replicas } = &self.context;
         let image = image.load();
         let level = image.feature_level(feature::METADATA_VERSION);
         // Controllers with a lower `metadata.version` may not know these fields.
@@ -292,13 +292,13 @@ impl Registration {
         let connectivity = replicas.connectivity();
         request.unknown_tagged_fields.insert(CONNECTIVITY_TAG, connectivity.report().encode());
         let sent = connectivity.now();
-        let answer = controller.send(request).await;
-        if let Ok(answer) = &answer {
-            connectivity.heartbeat_answered(sent, answer);
+        let response = controller.send(request).await;
+        if let Ok(response) = &response {
+            connectivity.on_heartbeat_response(sent, response);
         }
-        match answer {
-            Ok(answer) => match ErrorCode(answer.error_code) {
-                ErrorCode::NONE => Ok(answer),
+        match response {
+            Ok(response) => match ErrorCode(response.error_code) {
+                ErrorCode::NONE => Ok(response),
                 code @ (ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) => {
                     bail!(
                         "The controller no longer knows this process as broker {}: another one was started with this \
@@ -315,7 +315,7 @@ impl Registration {
     /// Starts sending heartbeats. A failed log directory, a change of the cordoned directories and a log
     /// without a leader are reported immediately. Exits the process after a fatal failure of log directories.
     pub fn start_heartbeats(self, interval: Duration, dirs: DirWatch) -> Task {
-        let level = self.links.image.load().feature_level(feature::METADATA_VERSION);
+        let level = self.context.image.load().feature_level(feature::METADATA_VERSION);
         if self.request.log_dirs.len() > 1 && level < directory::LEVEL {
             warn!(
                 "If a log directory fails, the leadership of its partitions cannot move to other brokers, \
@@ -332,26 +332,26 @@ impl Registration {
         loop {
             tokio::select! {
                 () = sleep(wait) => {}
-                () = dirs.failed() => {}
-                () = self.links.replicas.new_log_report() => {}
-                () = self.links.replicas.cordon_changed() => {}
-                () = self.links.replicas.connectivity().report_changed.notified() => {}
+                () = dirs.wait_for_failure() => {}
+                () = self.context.replicas.new_log_report() => {}
+                () = self.context.replicas.cordon_changed() => {}
+                () = self.context.replicas.connectivity().report_changed.notified() => {}
             }
-            if let Some(why) = dirs.fatal(Instant::now()) {
+            if let Some(why) = dirs.check_fatal(Instant::now()) {
                 return why;
             }
-            let failed = self.links.replicas.offline_dir_ids().len();
+            let failed = self.context.replicas.offline_dir_ids().len();
             // Keep checking the directories during the heartbeat, because a controller in this same process
             // does not respond while its disk rejects writes.
-            let answer = tokio::select! {
-                answer = self.heartbeat(false) => answer,
+            let response = tokio::select! {
+                response = self.heartbeat(false) => response,
                 why = dirs.until_fatal() => return why,
             };
-            wait = match answer {
-                Ok(answer) => {
-                    dirs.reported(failed);
+            wait = match response {
+                Ok(response) => {
+                    dirs.record_reported(failed);
                     warnings.resolve();
-                    if answer.is_fenced { interval.min(WAITING_INTERVAL * 5) } else { interval }
+                    if response.is_fenced { interval.min(WAITING_INTERVAL * 5) } else { interval }
                 }
                 Err(e) => {
                     warn_once!(warnings, "[BrokerLifecycleManager id={}] {e:#}", self.node_id);
@@ -366,24 +366,26 @@ impl Registration {
     pub fn controlled_shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let began = Instant::now();
-            let mut answered = began;
+            let mut last_response_at = began;
             // The first heartbeat moves the leaders. Without other brokers, the second one ends the shutdown.
             let mut pause = Duration::ZERO;
             loop {
                 // A controller whose disk is full may not answer.
-                let answer = timeout(UNANSWERED_SHUTDOWN, self.heartbeat(true)).await;
-                let problem = match answer.unwrap_or_else(|_| bail!("The controller does not answer")) {
-                    Ok(answer) if answer.should_shut_down => {
+                let response = timeout(SHUTDOWN_RESPONSE_TIMEOUT, self.heartbeat(true)).await;
+                let problem = match response.unwrap_or_else(|_| bail!("The controller does not answer")) {
+                    Ok(response) if response.should_shut_down => {
                         info!("[BrokerLifecycleManager id={}] Controlled shutdown completed", self.node_id);
                         return;
                     }
                     Ok(_) => {
-                        answered = Instant::now();
+                        last_response_at = Instant::now();
                         "this broker still leads partitions".to_owned()
                     }
                     Err(e) => format!("{e:#}"),
                 };
-                if answered.elapsed() > UNANSWERED_SHUTDOWN || began.elapsed() > SHUTDOWN {
+                if last_response_at.elapsed() > SHUTDOWN_RESPONSE_TIMEOUT
+                    || began.elapsed() > SHUTDOWN_TIMEOUT
+                {
                     warn!(
                         "[BrokerLifecycleManager id={}] Stopping without a controlled shutdown: {problem}",
                         self.node_id

@@ -60,8 +60,8 @@ impl Filter {
     fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split(';').map(str::trim);
         let mut next = || parts.next().filter(|part| !["", "*"].contains(part));
-        let number = |part: Option<&str>, known: &[(&str, i8)]| match part {
-            Some(part) => known.iter().find(|(name, _)| name.eq_ignore_ascii_case(part)).map(|it| Some(it.1)),
+        let number = |part: Option<&str>, codes: &[(&str, i8)]| match part {
+            Some(part) => codes.iter().find(|(name, _)| name.eq_ignore_ascii_case(part)).map(|it| Some(it.1)),
             None => Some(None),
         };
         let pattern = |part: Option<&str>| part.map_or(Some(None), |part| Pattern::new(part).map(Some));

@@ -56,7 +56,8 @@ const TLS_KEYS: &[&str] = &[
 ];
 
 /// Prefixes of topic configs that are never mirrored, because they depend on a cluster's brokers and bucket.
-const LOCAL: &[&str] = &["follower.", "leader.", "local.", "min.insync.", "remote.", "unclean."];
+const LOCAL_CONFIG_PREFIXES: &[&str] =
+    &["follower.", "leader.", "local.", "min.insync.", "remote.", "unclean."];
 
 /// A list of names and regular expressions.
 #[derive(Clone, Debug)]
@@ -115,31 +116,31 @@ impl Settings {
     /// Describes the first invalid setting and how to fix it. The message contains no secrets.
     pub fn parse(values: &Values) -> Result<Self, String> {
         values.iter().try_for_each(|(key, value)| check_key(key, value))?;
-        let from = Reader(values);
-        let protocol = SecurityProtocol::parse(from.text("security.protocol"))
+        let reader = Reader(values);
+        let protocol = SecurityProtocol::parse(reader.text("security.protocol"))
             .ok_or("security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")?;
         let has_tls = matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl);
-        from.refuse_unless(has_tls, "ssl.")?;
-        from.refuse_unless(protocol.sasl(), "sasl.")?;
-        let rate = from.number("mirror.replication.throttled.rate", 0..=i64::MAX)?;
-        let is_tiered = from.text("remote.storage.enable").parse();
+        reader.refuse_unless(has_tls, "ssl.")?;
+        reader.refuse_unless(protocol.sasl(), "sasl.")?;
+        let rate = reader.number("mirror.replication.throttled.rate", 0..=i64::MAX)?;
+        let is_tiered = reader.text("remote.storage.enable").parse();
         Ok(Self {
-            servers: from.text("bootstrap.servers").split(',').map(address).collect::<Result<_, _>>()?,
+            servers: reader.text("bootstrap.servers").split(',').map(address).collect::<Result<_, _>>()?,
             tls: has_tls.then(|| client_tls_config(&|key| values.get(key).map(String::as_str))),
-            auth: protocol.sasl().then(|| from.auth()).transpose()?,
-            topics: [from.patterns("topics.include")?, from.patterns("topics.exclude")?],
-            groups: [from.patterns("groups.include")?, from.patterns("groups.exclude")?],
-            local_configs: from.patterns("topic.properties.exclude")?,
-            acls: AclRules::parse(from.text("acls.include"), from.text("acls.exclude"))?,
-            replication_factor: from.number("replication.factor", -1..=i16::MAX.into())? as i16,
+            auth: protocol.sasl().then(|| reader.auth()).transpose()?,
+            topics: [reader.patterns("topics.include")?, reader.patterns("topics.exclude")?],
+            groups: [reader.patterns("groups.include")?, reader.patterns("groups.exclude")?],
+            local_configs: reader.patterns("topic.properties.exclude")?,
+            acls: AclRules::parse(reader.text("acls.include"), reader.text("acls.exclude"))?,
+            replication_factor: reader.number("replication.factor", -1..=i16::MAX.into())? as i16,
             is_tiered: is_tiered.map_err(|_| "remote.storage.enable must be true or false")?,
-            partition_bytes: from.number("fetch.max.bytes", 1..=1 << 26)? as usize,
-            response_bytes: from.number("fetch.response.max.bytes", 1..=1 << 26)? as usize,
-            fetchers: from.number("num.fetchers", 1..=64)? as u64,
-            wait_ms: from.number("fetch.wait.max.ms", 10..=5_000)? as i32,
+            partition_bytes: reader.number("fetch.max.bytes", 1..=1 << 26)? as usize,
+            response_bytes: reader.number("fetch.response.max.bytes", 1..=1 << 26)? as usize,
+            fetchers: reader.number("num.fetchers", 1..=64)? as u64,
+            wait_ms: reader.number("fetch.wait.max.ms", 10..=5_000)? as i32,
             rate: (rate > 0).then_some(rate as usize),
-            topics_ms: from.number("refresh.topics.interval.ms", 100..=3_600_000)?,
-            offsets_ms: from.number("refresh.offsets.interval.ms", 100..=3_600_000)?,
+            topics_ms: reader.number("refresh.topics.interval.ms", 100..=3_600_000)?,
+            offsets_ms: reader.number("refresh.offsets.interval.ms", 100..=3_600_000)?,
         })
     }
 
@@ -173,7 +174,7 @@ pub fn first_mirrored_config<'a>(values: &Values, keys: &[&'a str]) -> Option<&'
 }
 
 fn is_local(key: &str) -> bool {
-    LOCAL.iter().any(|start| key.starts_with(start))
+    LOCAL_CONFIG_PREFIXES.iter().any(|start| key.starts_with(start))
 }
 
 /// Checks that a setting is known and that its value is not too long. The error may suggest a similar name.

@@ -22,11 +22,11 @@ impl Membership {
             }
             Err(error) => return Err(error),
         };
-        let mut found = Self::default();
+        let mut membership = Self::default();
         for batch in batches {
-            found.apply_batch(&batch).map_err(|why| RaftError::InvalidRecords { offset: 0, why })?;
+            membership.apply_batch(&batch).map_err(|why| RaftError::InvalidRecords { offset: 0, why })?;
         }
-        Ok(Some(found).filter(|found| !found.voters.is_empty()))
+        Ok(Some(membership).filter(|membership| !membership.voters.is_empty()))
     }
 }
 

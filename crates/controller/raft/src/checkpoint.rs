@@ -61,13 +61,13 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<SnapshotId>, RaftError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(io_error(dir)(error)),
     };
-    let mut found = Vec::new();
+    let mut snapshot_ids = Vec::new();
     for entry in entries {
         let name = entry.map_err(io_error(dir))?.file_name();
-        found.extend(name.to_str().and_then(SnapshotId::parse).filter(|id| id.end_offset > 0));
+        snapshot_ids.extend(name.to_str().and_then(SnapshotId::parse).filter(|id| id.end_offset > 0));
     }
-    found.sort_unstable();
-    Ok(found)
+    snapshot_ids.sort_unstable();
+    Ok(snapshot_ids)
 }
 
 /// Reads a snapshot and checks its batches.
@@ -191,8 +191,9 @@ pub fn write_if_space(
     batches: &[Bytes],
     write: impl FnOnce() -> Result<(), RaftError>,
 ) -> Result<bool, RaftError> {
-    let room = ottla_storage::check_free_space(dir, batches.iter().map(|batch| batch.len() as u64).sum());
-    match room.map_err(RaftError::from).and_then(|()| write()) {
+    let space_check =
+        ottla_storage::check_free_space(dir, batches.iter().map(|batch| batch.len() as u64).sum());
+    match space_check.map_err(RaftError::from).and_then(|()| write()) {
         Err(io_error) if io_error.is_disk_full() => {
             tracing::warn!("The metadata snapshot was skipped until the next one is due: {io_error}");
             Ok(false)

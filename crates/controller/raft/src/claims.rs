@@ -43,22 +43,22 @@ impl Claims {
     /// accepted again only after it has responded at the node's address.
     pub(crate) fn admit(&mut self, node: NodeId, directory: Uuid, recorded: Option<Uuid>) -> bool {
         let Some(holder) = self.holder(node, recorded.unwrap_or(directory)) else { return false };
-        let succeeds = holder.is_silent && !holder.replaced.contains(&directory);
-        if directory == holder.directory || succeeds {
+        let may_take_over = holder.is_silent && !holder.replaced.contains(&directory);
+        if directory == holder.directory || may_take_over {
             holder.accept(directory);
         }
         directory == holder.directory
     }
 
     /// Records that the process with this directory has answered at the node's address.
-    pub(crate) fn answered(&mut self, node: NodeId, directory: Uuid) {
+    pub(crate) fn record_response(&mut self, node: NodeId, directory: Uuid) {
         if let Some(holder) = self.holder(node, directory) {
             holder.accept(directory);
         }
     }
 
     /// Records that the node has not answered a request, or has closed its connection.
-    pub(crate) fn fell_silent(&mut self, node: NodeId) {
+    pub(crate) fn record_silence(&mut self, node: NodeId) {
         if let Some(holder) = self.0.get_mut(&node) {
             holder.is_silent = true;
         }
@@ -70,8 +70,8 @@ impl Claims {
         if self.0.len() >= MAX_MEMBERS {
             self.0.retain(|id, holder| *id == node || !holder.is_silent);
         }
-        let has_room = self.0.len() < MAX_MEMBERS || self.0.contains_key(&node);
-        has_room.then(|| {
+        let has_capacity = self.0.len() < MAX_MEMBERS || self.0.contains_key(&node);
+        has_capacity.then(|| {
             self.0
                 .entry(node)
                 .or_insert_with(|| AcceptedDirectory { directory, ..AcceptedDirectory::default() })
@@ -91,7 +91,7 @@ mod tests {
         let mut claims = Claims::default();
         assert!(claims.admit(1, OLD, None));
         assert!(!claims.admit(1, NEW, None));
-        claims.fell_silent(1);
+        claims.record_silence(1);
         assert!(claims.admit(1, OLD, None));
         assert!(!claims.admit(1, NEW, None));
     }
@@ -100,11 +100,11 @@ mod tests {
     fn refuses_the_replaced_process_when_its_successor_is_silent() {
         let mut claims = Claims::default();
         assert!(claims.admit(1, OLD, None));
-        claims.fell_silent(1);
+        claims.record_silence(1);
         assert!(claims.admit(1, NEW, None));
-        claims.fell_silent(1);
+        claims.record_silence(1);
         assert!(!claims.admit(1, OLD, None));
-        claims.answered(1, OLD);
+        claims.record_response(1, OLD);
         assert!(claims.admit(1, OLD, None), "the operator has put the old disk back");
     }
 
@@ -112,7 +112,7 @@ mod tests {
     fn follows_the_address_when_the_replaced_process_came_first() {
         let mut claims = Claims::default();
         assert!(claims.admit(1, OLD, None));
-        claims.answered(1, NEW);
+        claims.record_response(1, NEW);
         assert!(!claims.admit(1, OLD, None));
         assert!(claims.admit(1, NEW, None));
     }

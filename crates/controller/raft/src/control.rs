@@ -154,17 +154,17 @@ impl Membership {
         if !batch.header.is_control() {
             return Ok(());
         }
-        let wrong = |error: &dyn std::fmt::Display| error.to_string();
-        let mut records = batch.records().map_err(|error| wrong(&error))?;
-        while let Some(record) = records.try_next().map_err(|error| wrong(&error))? {
+        let describe = |error: &dyn std::fmt::Display| error.to_string();
+        let mut records = batch.records().map_err(|error| describe(&error))?;
+        while let Some(record) = records.try_next().map_err(|error| describe(&error))? {
             let (Some(key), Some(value)) = (record.key, record.value) else { continue };
-            match ControlType::from_key(key).map_err(|error| wrong(&error))? {
+            match ControlType::from_key(key).map_err(|error| describe(&error))? {
                 Some(ControlType::KRaftVersion) => {
-                    let record: KRaftVersionRecord = decode_value(value).map_err(|error| wrong(&error))?;
+                    let record: KRaftVersionRecord = decode_value(value).map_err(|error| describe(&error))?;
                     self.kraft_version = record.k_raft_version;
                 }
                 Some(ControlType::KRaftVoters) => {
-                    let record: VotersRecord = decode_value(value).map_err(|error| wrong(&error))?;
+                    let record: VotersRecord = decode_value(value).map_err(|error| describe(&error))?;
                     self.set_voters(record.voters.iter().map(voter).collect());
                     if let Some(field) = record.unknown_tagged_fields.get(&REPLACED_TAG) {
                         let directories = field.as_chunks().0.iter().take(MAX_REPLACED);

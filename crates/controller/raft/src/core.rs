@@ -73,10 +73,10 @@ pub struct Core<M: StateMachine> {
     /// Voters as of the last applied entry.
     quorum: Membership,
     /// Accepted commands without an answer yet.
-    waiting: BTreeSet<RequestToken>,
+    pending_commands: BTreeSet<RequestToken>,
     /// Responses that the next round emits.
-    answers: VecDeque<(RequestToken, Result<M::Response, SubmitError>)>,
-    changes: voters::VoterChanges,
+    responses: VecDeque<(RequestToken, Result<M::Response, SubmitError>)>,
+    voter_changes: voters::VoterChanges,
     /// Term in which this member proposed a leader change record.
     opened_term: u64,
     /// Index and term of the last applied entry.
@@ -88,7 +88,7 @@ pub struct Core<M: StateMachine> {
     sync_due: Option<Millis>,
     snapshots: snapshots::SnapshotState,
     /// End offsets in the metadata log of recently applied entries, by index.
-    ends: VecDeque<(u64, Offset)>,
+    end_offsets: VecDeque<(u64, Offset)>,
     /// Points at which raft's log may be compacted.
     compaction_points: recover::CompactionPoints,
     /// The leader's last contact with each member, by raft id.
@@ -103,7 +103,7 @@ pub struct Core<M: StateMachine> {
     next_handover: Millis,
     /// True once this member is shutting down. It accepts no commands, and transfers its leadership if it
     /// leads.
-    leaving: bool,
+    is_resigning: bool,
     /// The leader and epoch that [`Self::record_leader`] saw last.
     recorded_leader: (Option<NodeId>, LeaderEpoch),
     /// Sender and reason of the last rejected message, so that a rejection is logged only once although
@@ -129,50 +129,50 @@ impl<M: StateMachine> Core<M> {
         disk: Disk,
         ctx: &mut Ctx<'_>,
     ) -> Result<Self, RaftError> {
-        let found = recover::recover(&codec, initial, disk, &options)?;
-        let raft_id = found.store.raft_id();
+        let recovered = recover::recover(&codec, initial, disk, &options)?;
+        let raft_id = recovered.store.raft_id();
         let timers = time::Timers::new(&options, ctx);
         let config = Config {
             id: raft_id,
             election_tick: timers.leader_ticks,
             heartbeat_tick: time::HEARTBEAT_TICKS,
-            applied: found.applied,
+            applied: recovered.applied,
             max_size_per_msg: 1 << 20,
             max_inflight_msgs: 64,
             check_quorum: true,
             pre_vote: true,
             ..Config::default()
         };
-        let applied_term = raft::Storage::term(&found.store, found.applied)?;
-        let rejoining = found.store.lost_term().map(|_| rejoin::Rejoining::new(raft_id, ctx));
-        let replayed = found.replayed;
-        let raw = RawNode::new(&config, found.store, &logger())?;
+        let applied_term = raft::Storage::term(&recovered.store, recovered.applied)?;
+        let rejoining = recovered.store.lost_term().map(|_| rejoin::Rejoining::new(raft_id, ctx));
+        let replayed = recovered.replayed;
+        let raw = RawNode::new(&config, recovered.store, &logger())?;
         let mut core = Self {
             codec,
             raw,
             machine: Replicated::new(replayed.state),
-            log: found.log,
-            files: found.files,
+            log: recovered.log,
+            files: recovered.files,
             raft_id,
             quorum: replayed.quorum,
-            waiting: BTreeSet::new(),
-            answers: VecDeque::new(),
-            changes: voters::VoterChanges::default(),
+            pending_commands: BTreeSet::new(),
+            responses: VecDeque::new(),
+            voter_changes: voters::VoterChanges::default(),
             opened_term: 0,
-            applied: (found.applied, applied_term),
+            applied: (recovered.applied, applied_term),
             last_epoch: replayed.epoch,
             last_timestamp: replayed.timestamp,
             stranded: StrandedObservers::new(timers.fetch_timeout_ms),
             timers,
             snapshots: snapshots::SnapshotState::new(replayed.snapshot, replayed.bytes, ctx.now),
             sync_due: None,
-            ends: VecDeque::new(),
-            compaction_points: found.compaction_points,
+            end_offsets: VecDeque::new(),
+            compaction_points: recovered.compaction_points,
             contacts: HashMap::new(),
             rejoining,
             own_messages: Vec::new(),
             next_handover: Millis(0),
-            leaving: false,
+            is_resigning: false,
             recorded_leader: (None, 0),
             last_refusal: None,
             options,
@@ -259,7 +259,7 @@ impl<M: StateMachine> Core<M> {
             }
             return;
         }
-        let Some(message) = self.screen(message, ctx) else { return };
+        let Some(message) = self.filter_for_rejoin(message, ctx) else { return };
         let from = message.from;
         let raft = &self.raw.raft;
         match message.msg_type() {
@@ -279,48 +279,48 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// Reports that a message to a member was not delivered.
-    pub fn unreachable(&mut self, to: u64) {
+    pub fn report_unreachable(&mut self, to: u64) {
         self.raw.report_unreachable(to);
     }
 
     /// Reports whether a message with a snapshot reached a member. Call this for every such message: until
     /// then, raft sends nothing else to the member.
-    pub fn snapshot_sent(&mut self, to: u64, delivered: bool) {
+    pub fn report_snapshot(&mut self, to: u64, delivered: bool) {
         let status = if delivered { raft::SnapshotStatus::Finish } else { raft::SnapshotStatus::Failure };
         self.raw.report_snapshot(to, status);
     }
 
     /// Passes a command to the machine. `token` identifies the answer and must not be reused.
     pub fn command(&mut self, token: RequestToken, command: M::Command, ctx: &mut Ctx<'_>) {
-        debug_assert!(!self.waiting.contains(&token), "a token is not reused");
-        if !self.machine.is_active() || self.leaving {
+        debug_assert!(!self.pending_commands.contains(&token), "a token is not reused");
+        if !self.machine.is_active() || self.is_resigning {
             let leader = self.leader().filter(|id| *id != self.options.node_id);
-            self.answers.push_back((token, Err(SubmitError::NotLeader { leader })));
+            self.responses.push_back((token, Err(SubmitError::NotLeader { leader })));
             return;
         }
-        self.waiting.insert(token);
+        self.pending_commands.insert(token);
         self.decide(token, command, ctx);
     }
 
-    fn answer(&mut self, token: RequestToken, answer: Result<M::Response, SubmitError>) {
-        if self.waiting.remove(&token) {
-            self.answers.push_back((token, answer));
+    fn respond(&mut self, token: RequestToken, response: Result<M::Response, SubmitError>) {
+        if self.pending_commands.remove(&token) {
+            self.responses.push_back((token, response));
         }
     }
 
     /// Fails all accepted commands that have no response yet.
-    fn refuse_waiting(&mut self, error: SubmitError) {
-        let waiting = std::mem::take(&mut self.waiting);
-        self.answers.extend(waiting.into_iter().map(|token| (token, Err(error))));
+    fn fail_pending_commands(&mut self, error: SubmitError) {
+        let waiting = std::mem::take(&mut self.pending_commands);
+        self.responses.extend(waiting.into_iter().map(|token| (token, Err(error))));
     }
 
     /// Emits the pending responses, and the members' addresses if they have changed.
-    fn send_answers(&mut self, out: &mut Sink<'_, M>) {
-        while let Some((token, answer)) = self.answers.pop_front() {
-            out(Output::Response(token, answer));
+    fn send_responses(&mut self, out: &mut Sink<'_, M>) {
+        while let Some((token, response)) = self.responses.pop_front() {
+            out(Output::Response(token, response));
         }
-        while let Some((token, answer)) = self.changes.answers.pop_front() {
-            out(Output::VoterChangeResult(token, answer));
+        while let Some((token, response)) = self.voter_changes.responses.pop_front() {
+            out(Output::VoterChangeResult(token, response));
         }
         if let Some(addresses) = self.new_addresses() {
             out(Output::Addresses(addresses));
@@ -342,14 +342,14 @@ impl<M: StateMachine> Core<M> {
                 // The machine's own timers created this command, so no caller waits for token 0.
                 self.decide(RequestToken(0), command, ctx);
             }
-            while let Some((token, answer)) = self.machine.poll_response() {
-                self.answer(token, Ok(answer));
+            while let Some((token, response)) = self.machine.poll_response() {
+                self.respond(token, Ok(response));
             }
             self.advance_voter_change(ctx)?;
-            self.send_answers(out);
+            self.send_responses(out);
             if self.raw.has_ready() {
                 let leader = Some(self.raw.raft.leader_id).filter(|id| self.conf().voters.contains(id));
-                self.ready(ctx.now, out)?;
+                self.handle_ready(ctx.now, out)?;
                 // A leader that has removed itself resigns, so its followers need not wait for it.
                 if !self.leads() && leader.is_some_and(|id| !self.conf().voters.contains(&id)) {
                     self.replace_leader(ctx);
@@ -373,9 +373,9 @@ impl<M: StateMachine> Core<M> {
     /// If the disk fails.
     pub fn stop(&mut self, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
         self.machine.stop_leading();
-        self.refuse_waiting(SubmitError::Stopped);
+        self.fail_pending_commands(SubmitError::Stopped);
         self.abandon_changes();
-        self.send_answers(out);
+        self.send_responses(out);
         self.log.sync()?;
         if let Err(error) = self.record_vote() {
             tracing::warn!("Cannot write quorum-state: {error}");

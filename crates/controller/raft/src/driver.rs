@@ -45,7 +45,7 @@ pub trait Transport: Send + 'static {
     /// Sends messages or drops them.
     fn send(&mut self, messages: Vec<Message>);
     /// Sends a request without messages to the member with this raft id, to learn which process answers. The
-    /// result goes to [`Handle::answered`] or [`Handle::unreachable`].
+    /// result goes to [`Handle::record_response`] or [`Handle::report_unreachable`].
     fn probe(&mut self, _to: u64) {}
     /// Updates the addresses of members: raft id and endpoints to try.
     fn addresses(&mut self, addresses: Vec<(u64, Vec<VoterEndpoint>)>);
@@ -102,7 +102,7 @@ impl<M: StateMachine> RunningDriver<M> {
 
 /// Recovers the state from disk, publishes it and starts the thread. Commands can be submitted at once. They
 /// wait until this member leads, which a single voter does almost immediately.
-pub fn start<M>(options: Options, parts: DriverContext<M>) -> Result<RunningDriver<M>, RaftError>
+pub fn start<M>(options: Options, context: DriverContext<M>) -> Result<RunningDriver<M>, RaftError>
 where
     M: StateMachine + 'static,
     M::State: Send,
@@ -110,7 +110,7 @@ where
     M::Command: Send,
     M::Response: Send,
 {
-    let DriverContext { codec, initial, disk, metrics, clock, mut rng, mut publish, transport } = parts;
+    let DriverContext { codec, initial, disk, metrics, clock, mut rng, mut publish, transport } = context;
     let (events, queue) = sync_channel(QUEUE_CAPACITY);
     let (status, watching) = watch::channel(Status::default());
     let stopping = Arc::clone(&disk.stopping);
@@ -133,7 +133,7 @@ where
         status,
         shared,
         next_token: 1,
-        leave_by: None,
+        resignation_deadline: None,
         published_view: None,
         leaderless_since: Some(started),
     };
@@ -174,16 +174,16 @@ impl<M: StateMachine> Effects<M> {
             }
             Output::Addresses(addresses) => self.transport.addresses(addresses),
             // The caller may have dropped the future.
-            Output::Response(token, answer) => {
+            Output::Response(token, response) => {
                 let Some((since, reply)) = self.waiting.remove(&token) else { return };
-                if answer.is_ok() {
+                if response.is_ok() {
                     let time = self.clock.monotonic().saturating_sub(since);
                     self.metrics.commits.add(time);
                 }
-                let _ = reply.send(answer);
+                let _ = reply.send(response);
             }
-            Output::VoterChangeResult(token, answer) => {
-                let _ = self.changing.remove(&token).map(|reply| reply.send(answer));
+            Output::VoterChangeResult(token, response) => {
+                let _ = self.changing.remove(&token).map(|reply| reply.send(response));
             }
         }
     }
@@ -200,7 +200,7 @@ struct Driver<M: StateMachine> {
     shared: Arc<HandleState>,
     next_token: u64,
     /// Time at which a stopping member gives up waiting for the others. `None` until shutdown begins.
-    leave_by: Option<Millis>,
+    resignation_deadline: Option<Millis>,
     /// Time, status and voters of the last published view, and its number of members with a known log end.
     published_view: Option<(Millis, Status, Membership, usize)>,
     /// Time since which no leader is known.
@@ -230,7 +230,7 @@ impl<M: StateMachine> Driver<M> {
     }
 
     /// Handles events in rounds. After [`Event::Stop`], continues until the member has resigned or
-    /// `leave_by` has passed.
+    /// `resignation_deadline` has passed.
     fn serve(&mut self) -> Result<(), RaftError> {
         self.process()?;
         while let Some(first) = self.wait() {
@@ -242,7 +242,10 @@ impl<M: StateMachine> Driver<M> {
                 next = if budget > 0 { self.queue.try_recv().ok() } else { None };
             }
             self.process()?;
-            if self.leave_by.is_some_and(|at| self.core.has_resigned() || self.clock.ticks() >= at) {
+            if self
+                .resignation_deadline
+                .is_some_and(|at| self.core.has_resigned() || self.clock.ticks() >= at)
+            {
                 break;
             }
         }
@@ -252,7 +255,7 @@ impl<M: StateMachine> Driver<M> {
     /// Waits for an event (`Some(Some)`) or a deadline (`Some(None)`). Returns `None` if no sender is left.
     #[expect(clippy::option_option, reason = "an event, the time, or the end")]
     fn wait(&mut self) -> Option<Option<Event<M>>> {
-        let until = [self.core.deadline(), self.leave_by].into_iter().flatten().min();
+        let until = [self.core.deadline(), self.resignation_deadline].into_iter().flatten().min();
         let Some(until) = until else { return self.queue.recv().ok().map(Some) };
         let left = until.since(self.clock.ticks()).max(0);
         match self.queue.recv_timeout(millis(left)) {
@@ -262,14 +265,14 @@ impl<M: StateMachine> Driver<M> {
         }
     }
 
-    fn token(&mut self) -> RequestToken {
+    fn new_token(&mut self) -> RequestToken {
         self.next_token += 1;
         RequestToken(self.next_token)
     }
 
     /// Passes an event to the core. [`Self::process`] performs the effects.
     fn handle(&mut self, event: Event<M>) {
-        let token = self.token();
+        let token = self.new_token();
         let mut ctx = Ctx {
             now: self.clock.ticks(),
             wall: self.clock.wall(),
@@ -289,13 +292,13 @@ impl<M: StateMachine> Driver<M> {
             Event::PeerAnnounced(seen, sender_raft_id) => self.core.record_peer(seen, Some(sender_raft_id)),
             Event::Lost(node) => self.core.node_lost(node, &mut ctx),
             Event::Contested(raft_id) => self.effects.transport.probe(raft_id),
-            Event::ObserverAsked(observer) => self.core.observer_asked(observer),
-            Event::Unreachable(to) => self.core.unreachable(to),
-            Event::SnapshotSent(to, delivered) => self.core.snapshot_sent(to, delivered),
-            Event::Snapshot => self.core.snapshot(),
+            Event::ObserverAsked(observer) => self.core.record_observer_request(observer),
+            Event::Unreachable(to) => self.core.report_unreachable(to),
+            Event::SnapshotSent(to, delivered) => self.core.report_snapshot(to, delivered),
+            Event::Snapshot => self.core.request_snapshot(),
             Event::Stop => {
                 self.core.resign();
-                self.leave_by = Some(ctx.now.plus(RESIGNATION_MS));
+                self.resignation_deadline = Some(ctx.now.plus(RESIGNATION_MS));
             }
         }
     }

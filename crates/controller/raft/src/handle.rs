@@ -64,7 +64,7 @@ pub(crate) struct HandleState {
     connections: Mutex<PeerConnections<PeerInfo>>,
     claims: Mutex<Claims>,
     /// The start of the current interval, and the observers that were reported to the driver in it.
-    noticed: Mutex<(Millis, HashSet<NodeId>)>,
+    reported_observers: Mutex<(Millis, HashSet<NodeId>)>,
 }
 
 impl HandleState {
@@ -79,7 +79,7 @@ struct Observer {
     log_end: Offset,
     fetched: Millis,
     /// End offset of the leader's log at the time `fetched`.
-    end_then: Offset,
+    leader_end_at_fetch: Offset,
     caught_up: Millis,
 }
 
@@ -116,14 +116,14 @@ impl<M: StateMachine> Handle<M> {
     where
         M::Response: Send,
     {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let queued = self.events.try_send(Event::Command(command, reply)).map_err(|error| match error {
             TrySendError::Full(_) => SubmitError::Busy,
             TrySendError::Disconnected(_) => SubmitError::Stopped,
         });
         async move {
             queued?;
-            answer.await.unwrap_or(Err(SubmitError::Stopped))
+            response.await.unwrap_or(Err(SubmitError::Stopped))
         }
     }
 
@@ -140,7 +140,7 @@ impl<M: StateMachine> Handle<M> {
         &self,
         change: VoterChange,
     ) -> impl Future<Output = Result<(), ApiError>> + Send + use<M> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let queued = self.events.try_send(Event::Change(change, reply)).is_ok();
         async move {
             let gone = || {
@@ -152,7 +152,7 @@ impl<M: StateMachine> Handle<M> {
             if !queued {
                 return Err(gone());
             }
-            answer.await.unwrap_or_else(|_| Err(gone()))
+            response.await.unwrap_or_else(|_| Err(gone()))
         }
     }
 
@@ -187,15 +187,16 @@ impl<M: StateMachine> Handle<M> {
         }
         // If the voter with this node id has a different directory, this connection says nothing about that
         // voter and is not tracked.
-        let known = match recorded {
+        let previous = match recorded {
             Some(_) if !is_plain => None,
-            _ => self.shared.connections.lock().heard(connection, sender.id, sender.clone()),
+            _ => self.shared.connections.lock().record_message(connection, sender.id, sender.clone()),
         };
         let own = raft_id(sender.id, sender.directory_id);
-        let names = [if is_plain { plain } else { own }, own];
-        let mut messages = messages.into_iter().filter(|message| names.contains(&message.from)).peekable();
+        let valid_raft_ids = [if is_plain { plain } else { own }, own];
+        let mut messages =
+            messages.into_iter().filter(|message| valid_raft_ids.contains(&message.from)).peekable();
         // A node that is not a member yet sends no messages, so every announcement is passed on.
-        if known.as_ref() != Some(&sender) || messages.peek().is_none() {
+        if previous.as_ref() != Some(&sender) || messages.peek().is_none() {
             self.notify(Event::PeerAnnounced(sender, sender_raft_id));
         }
         messages.for_each(|one| self.step(one));
@@ -216,28 +217,28 @@ impl<M: StateMachine> Handle<M> {
     /// Reports that a connection was closed. If the leader's last message came over this connection, its
     /// process has probably ended.
     pub fn connection_closed(&self, connection: u64) {
-        let Some((node, _)) = self.shared.connections.lock().closed(connection) else { return };
-        self.shared.claims.lock().fell_silent(node);
+        let Some((node, _)) = self.shared.connections.lock().record_close(connection) else { return };
+        self.shared.claims.lock().record_silence(node);
         self.notify(Event::Lost(node));
     }
 
     /// Reports that the process with this directory has answered at a member's address. `to` is its raft id.
-    pub fn answered(&self, to: u64, directory_id: Uuid) {
+    pub fn record_response(&self, to: u64, directory_id: Uuid) {
         if let Some(node) = static_voter(to) {
-            self.shared.claims.lock().answered(node, directory_id);
+            self.shared.claims.lock().record_response(node, directory_id);
         }
     }
 
     /// Reports that messages to a member were not delivered. `to` is its raft id.
-    pub fn unreachable(&self, to: u64) {
+    pub fn report_unreachable(&self, to: u64) {
         if let Some(node) = static_voter(to) {
-            self.shared.claims.lock().fell_silent(node);
+            self.shared.claims.lock().record_silence(node);
         }
         self.notify(Event::Unreachable(to));
     }
 
     /// Reports whether a snapshot reached a member. `to` is its raft id.
-    pub fn snapshot_sent(&self, to: u64, delivered: bool) {
+    pub fn report_snapshot(&self, to: u64, delivered: bool) {
         self.notify(Event::SnapshotSent(to, delivered));
     }
 
@@ -250,7 +251,7 @@ impl<M: StateMachine> Handle<M> {
     }
 
     /// Requests a snapshot of the committed state.
-    pub fn snapshot(&self) -> Result<(), SubmitError> {
+    pub fn request_snapshot(&self) -> Result<(), SubmitError> {
         self.events.try_send(Event::Snapshot).map_err(|_| SubmitError::Busy)
     }
 
@@ -270,19 +271,19 @@ impl<M: StateMachine> Handle<M> {
     }
 
     /// Reports that an observer has asked for the metadata log at `now`, on the monotonic clock.
-    pub fn observer_asked(&self, id: NodeId, now: Millis) {
-        let (since, noticed) = &mut *self.shared.noticed.lock();
+    pub fn record_observer_request(&self, id: NodeId, now: Millis) {
+        let (since, reported) = &mut *self.shared.reported_observers.lock();
         if now.since(*since) >= OBSERVER_NOTICE_MS {
             *since = now;
-            noticed.clear();
+            reported.clear();
         }
-        if id >= 0 && noticed.len() < MAX_OBSERVERS && noticed.insert(id) {
+        if id >= 0 && reported.len() < MAX_OBSERVERS && reported.insert(id) {
             self.notify(Event::ObserverAsked(id));
         }
     }
 
     /// Records that an observer fetched the metadata log from `offset` at `now`, wall clock.
-    pub fn observer_fetched(&self, id: NodeId, directory_id: Uuid, offset: Offset, now: Millis) {
+    pub fn record_observer_fetch(&self, id: NodeId, directory_id: Uuid, offset: Offset, now: Millis) {
         if id < 0 {
             return;
         }
@@ -298,11 +299,11 @@ impl<M: StateMachine> Handle<M> {
         let caught_up = match before {
             _ if offset >= end => now,
             // The observer now has all records that the log had at the observer's previous fetch.
-            Some(before) if offset >= before.end_then => before.fetched.max(before.caught_up),
+            Some(before) if offset >= before.leader_end_at_fetch => before.fetched.max(before.caught_up),
             Some(before) => before.caught_up,
             None => Millis(-1),
         };
-        let observer = Observer { log_end: offset, fetched: now, end_then: end, caught_up };
+        let observer = Observer { log_end: offset, fetched: now, leader_end_at_fetch: end, caught_up };
         observers.insert((id, directory_id), observer);
     }
 
@@ -324,9 +325,13 @@ impl<M: StateMachine> Handle<M> {
         let observers = self.shared.observers.lock();
         let newest = observers.values().map(|observer| observer.fetched).max().unwrap_or(Millis(-1));
         for ((id, directory_id), observer) in &*observers {
-            let known = |replica: &ReplicaView| (replica.id, replica.directory_id) == (*id, *directory_id);
+            let is_this_observer =
+                |replica: &ReplicaView| (replica.id, replica.directory_id) == (*id, *directory_id);
             let stale = newest.since(observer.fetched) > OBSERVER_EXPIRY_MS;
-            if stale || view.voters.iter().any(known) || view.observers.iter().any(known) {
+            if stale
+                || view.voters.iter().any(is_this_observer)
+                || view.observers.iter().any(is_this_observer)
+            {
                 continue;
             }
             view.observers.push(ReplicaView {

@@ -179,7 +179,7 @@ impl Observer {
 
     /// Chooses another controller for the next request, because this one did not respond or sent an invalid
     /// response.
-    pub fn failed(&mut self) {
+    pub fn record_failure(&mut self) {
         self.leader = None;
         self.next_bootstrap = self.next_bootstrap.wrapping_add(1);
     }
@@ -232,25 +232,25 @@ impl Observer {
     }
 
     /// Processes the response to [`fetch`](Self::fetch).
-    pub fn fetched(&mut self, mut answer: FetchResponse, end: LogEnd) -> Action {
-        if answer.error_code != 0 {
-            return self.refused(ErrorCode(answer.error_code));
+    pub fn on_fetch_response(&mut self, mut response: FetchResponse, end: LogEnd) -> Action {
+        if response.error_code != 0 {
+            return self.on_error(ErrorCode(response.error_code));
         }
-        let Some(mut partition) = answer
+        let Some(mut partition) = response
             .responses
             .iter_mut()
             .find(|topic| topic.topic_id == TopicId::METADATA.0)
             .and_then(|topic| topic.partitions.iter_mut().find(|one| one.partition_index == 0))
             .map(std::mem::take)
         else {
-            return self.malformed("an answer without the metadata log");
+            return self.on_malformed_response("an answer without the metadata log");
         };
-        let endpoints = answer.node_endpoints.iter().filter_map(|at| {
+        let endpoints = response.node_endpoints.iter().filter_map(|at| {
             Some((at.node_id.0, (Arc::from(at.host.as_str()), u16::try_from(at.port).ok()?)))
         });
         let endpoints: BTreeMap<NodeId, Address> = endpoints.collect();
         let leader = (partition.current_leader.leader_id.0, partition.current_leader.leader_epoch);
-        if let Some(action) = self.follow(ErrorCode(partition.error_code), leader, &endpoints) {
+        if let Some(action) = self.update_leader(ErrorCode(partition.error_code), leader, &endpoints) {
             return action;
         }
         let snapshot =
@@ -258,16 +258,16 @@ impl Observer {
         let diverging = &partition.diverging_epoch;
         if diverging.epoch >= 0 || diverging.end_offset >= 0 {
             if diverging.epoch < 0 || diverging.end_offset < 0 {
-                return self.malformed("an incomplete diverging epoch");
+                return self.on_malformed_response("an incomplete diverging epoch");
             }
             return Action::Truncate { epoch: diverging.epoch, end: diverging.end_offset };
         }
         if snapshot.end_offset >= 0 || snapshot.epoch >= 0 {
             if snapshot.end_offset <= 0 || snapshot.epoch < 0 {
-                return self.malformed("an incomplete snapshot id");
+                return self.on_malformed_response("an incomplete snapshot id");
             }
             if snapshot.end_offset <= end.offset {
-                return self.malformed("a snapshot of records that this node has");
+                return self.on_malformed_response("a snapshot of records that this node has");
             }
             self.next_request = NextRequest::Snapshot { id: snapshot, position: 0 };
             return Action::BeginSnapshot(snapshot);
@@ -278,37 +278,38 @@ impl Observer {
     }
 
     /// Processes the response to [`fetch_snapshot`](Self::fetch_snapshot).
-    pub fn fetched_snapshot(&mut self, mut answer: FetchSnapshotResponse) -> Action {
+    pub fn on_fetch_snapshot_response(&mut self, mut response: FetchSnapshotResponse) -> Action {
         let NextRequest::Snapshot { id, position } = self.next_request else { return Action::Wait(None) };
-        if answer.error_code != 0 {
+        if response.error_code != 0 {
             self.next_request = NextRequest::Log;
-            return self.refused(ErrorCode(answer.error_code));
+            return self.on_error(ErrorCode(response.error_code));
         }
-        let topics = answer.topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut());
-        let Some(piece) = topics.into_iter().find(|one| one.index == 0).map(std::mem::take) else {
+        let topics = response.topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut());
+        let Some(partition) = topics.into_iter().find(|one| one.index == 0).map(std::mem::take) else {
             self.next_request = NextRequest::Log;
-            return self.malformed("an answer without the metadata log's snapshot");
+            return self.on_malformed_response("an answer without the metadata log's snapshot");
         };
-        let endpoints = answer.node_endpoints.iter();
+        let endpoints = response.node_endpoints.iter();
         let endpoints = endpoints.map(|at| (at.node_id.0, (Arc::from(at.host.as_str()), at.port))).collect();
-        let leader = (piece.current_leader.leader_id.0, piece.current_leader.leader_epoch);
-        if let Some(action) = self.follow(ErrorCode(piece.error_code), leader, &endpoints) {
+        let leader = (partition.current_leader.leader_id.0, partition.current_leader.leader_epoch);
+        if let Some(action) = self.update_leader(ErrorCode(partition.error_code), leader, &endpoints) {
             // The snapshot is gone, or another controller leads. The response to the next Fetch names the
             // current snapshot.
             self.next_request = NextRequest::Log;
             return action;
         }
-        let bytes = piece.unaligned_records;
+        let bytes = partition.unaligned_records;
         let next = position.saturating_add(i64::try_from(bytes.len()).unwrap_or(i64::MAX));
-        let same = piece.snapshot_id.end_offset == id.end_offset && piece.snapshot_id.epoch == id.epoch;
-        if !same || piece.position != position || next > piece.size || piece.size > SNAPSHOT_MAX {
+        let same =
+            partition.snapshot_id.end_offset == id.end_offset && partition.snapshot_id.epoch == id.epoch;
+        if !same || partition.position != position || next > partition.size || partition.size > SNAPSHOT_MAX {
             self.next_request = NextRequest::Log;
-            return self.malformed("bytes of another snapshot, or from another position");
+            return self.on_malformed_response("bytes of another snapshot, or from another position");
         }
-        let last = next == piece.size;
+        let last = next == partition.size;
         if bytes.is_empty() && !last {
             self.next_request = NextRequest::Log;
-            return self.malformed("no bytes of an unfinished snapshot");
+            return self.on_malformed_response("no bytes of an unfinished snapshot");
         }
         self.next_request =
             if last { NextRequest::Log } else { NextRequest::Snapshot { id, position: next } };
@@ -316,7 +317,7 @@ impl Observer {
     }
 
     /// Updates the leader and epoch from a response. Returns `None` if the rest of the response can be used.
-    fn follow(
+    fn update_leader(
         &mut self,
         error: ErrorCode,
         (leader, epoch): (NodeId, LeaderEpoch),
@@ -328,7 +329,7 @@ impl Observer {
             self.leader = None;
         } else if epoch >= 0 && epoch < self.epoch {
             // This controller has not heard of the latest leader yet.
-            self.failed();
+            self.record_failure();
             return Some(Action::Wait(None));
         }
         if epoch == self.epoch && leader >= 0 {
@@ -358,13 +359,13 @@ impl Observer {
                 | ErrorCode::BROKER_NOT_AVAILABLE
                 | ErrorCode::SNAPSHOT_NOT_FOUND
         );
-        self.failed();
+        self.record_failure();
         Some(Action::Wait((!expected).then(|| format!("The controller responded with {error}"))))
     }
 
     /// Handles a top-level error code in a response, and switches to another controller.
-    fn refused(&mut self, error: ErrorCode) -> Action {
-        self.failed();
+    fn on_error(&mut self, error: ErrorCode) -> Action {
+        self.record_failure();
         if error == ErrorCode::INCONSISTENT_CLUSTER_ID {
             return Action::WrongCluster(format!(
                 "The controllers belong to another cluster than this node's log directories, which are formatted for \
@@ -376,8 +377,8 @@ impl Observer {
     }
 
     /// Handles a response that violates the protocol, and switches to another controller.
-    fn malformed(&mut self, what: &str) -> Action {
-        self.failed();
+    fn on_malformed_response(&mut self, what: &str) -> Action {
+        self.record_failure();
         Action::Wait(Some(format!("The controller sent {what}")))
     }
 }
@@ -402,8 +403,8 @@ pub fn truncation_offset(
 
 /// Returns the only partition of a response.
 #[cfg(test)]
-fn partition(answer: &mut FetchResponse) -> &mut ottla_codec::messages::fetch_response::PartitionData {
-    &mut answer.responses[0].partitions[0]
+fn partition(response: &mut FetchResponse) -> &mut ottla_codec::messages::fetch_response::PartitionData {
+    &mut response.responses[0].partitions[0]
 }
 
 #[cfg(test)]

@@ -35,40 +35,43 @@ fn answer(code: ErrorCode, leader: i32, epoch: i32) -> FetchResponse {
 fn asks_the_leader_that_another_controller_names() {
     let mut observer = observer();
     let first = observer.target();
-    assert_eq!(observer.fetched(answer(ErrorCode::FENCED_LEADER_EPOCH, 3, 5), END), Action::AskLeader);
+    assert_eq!(
+        observer.on_fetch_response(answer(ErrorCode::FENCED_LEADER_EPOCH, 3, 5), END),
+        Action::AskLeader
+    );
     assert_eq!(observer.target(), ("l".into(), 9));
     assert_eq!(observer.fetch(END, 18).topics[0].partitions[0].current_leader_epoch, 5);
     assert_eq!(
-        observer.fetched(answer(ErrorCode::NONE, 3, 5), END),
+        observer.on_fetch_response(answer(ErrorCode::NONE, 3, 5), END),
         Action::Append { records: Bytes::new(), high_watermark: 12 }
     );
     // The leader is gone, so the configured controllers are next.
-    observer.failed();
+    observer.record_failure();
     assert_ne!(observer.target(), first);
-    observer.failed();
+    observer.record_failure();
     assert_eq!(observer.target(), first);
 }
 
 #[test]
 fn ignores_a_leader_with_an_old_epoch() {
     let mut observer = observer();
-    observer.fetched(answer(ErrorCode::NONE, 3, 5), END);
-    assert_eq!(observer.fetched(answer(ErrorCode::NONE, 2, 4), END), Action::Wait(None));
+    observer.on_fetch_response(answer(ErrorCode::NONE, 3, 5), END);
+    assert_eq!(observer.on_fetch_response(answer(ErrorCode::NONE, 2, 4), END), Action::Wait(None));
     assert_eq!(observer.leader(), None);
     // The former leader answers that there is no leader.
-    observer.fetched(answer(ErrorCode::NONE, 3, 5), END);
+    observer.on_fetch_response(answer(ErrorCode::NONE, 3, 5), END);
     let no_leader = answer(ErrorCode::NOT_LEADER_OR_FOLLOWER, -1, 6);
-    assert_eq!(observer.fetched(no_leader, END), Action::Wait(None));
+    assert_eq!(observer.on_fetch_response(no_leader, END), Action::Wait(None));
     assert_eq!(observer.leader(), None);
 }
 
 #[test]
 fn never_lowers_the_high_watermark() {
     let mut observer = observer();
-    observer.fetched(answer(ErrorCode::NONE, 3, 5), END);
+    observer.on_fetch_response(answer(ErrorCode::NONE, 3, 5), END);
     let mut lower = answer(ErrorCode::NONE, 4, 6);
     partition(&mut lower).high_watermark = 3;
-    let action = observer.fetched(lower, END);
+    let action = observer.on_fetch_response(lower, END);
     assert_eq!(action, Action::Append { records: Bytes::new(), high_watermark: 12 });
 }
 
@@ -77,11 +80,11 @@ fn truncates_a_diverging_log_and_replaces_an_old_one() {
     let mut observer = observer();
     let mut differs = answer(ErrorCode::NONE, 3, 5);
     partition(&mut differs).diverging_epoch = EpochEndOffset::default().with_epoch(2).with_end_offset(8);
-    assert_eq!(observer.fetched(differs, END), Action::Truncate { epoch: 2, end: 8 });
+    assert_eq!(observer.on_fetch_response(differs, END), Action::Truncate { epoch: 2, end: 8 });
     let mut begins_later = answer(ErrorCode::NONE, 3, 5);
     partition(&mut begins_later).snapshot_id = WireId::default().with_end_offset(50).with_epoch(4);
     let id = SnapshotId { end_offset: 50, epoch: 4 };
-    assert_eq!(observer.fetched(begins_later, END), Action::BeginSnapshot(id));
+    assert_eq!(observer.on_fetch_response(begins_later, END), Action::BeginSnapshot(id));
     assert_eq!(observer.next_request(), NextRequest::Snapshot { id, position: 0 });
 }
 
@@ -103,7 +106,7 @@ fn fetching_a_snapshot() -> (Observer, SnapshotId) {
     let mut observer = observer();
     let mut begins_later = answer(ErrorCode::NONE, 3, 5);
     partition(&mut begins_later).snapshot_id = WireId::default().with_end_offset(50).with_epoch(4);
-    observer.fetched(begins_later, END);
+    observer.on_fetch_response(begins_later, END);
     (observer, SnapshotId { end_offset: 50, epoch: 4 })
 }
 
@@ -111,10 +114,10 @@ fn fetching_a_snapshot() -> (Observer, SnapshotId) {
 fn fetches_a_snapshot_in_pieces() {
     let (mut observer, id) = fetching_a_snapshot();
     let bytes = Bytes::from_static(b"abc");
-    let action = observer.fetched_snapshot(piece(0, 5, b"abc"));
+    let action = observer.on_fetch_snapshot_response(piece(0, 5, b"abc"));
     assert_eq!(action, Action::AppendToSnapshot { id, bytes, last: false });
     assert_eq!(observer.next_request(), NextRequest::Snapshot { id, position: 3 });
-    let action = observer.fetched_snapshot(piece(3, 5, b"de"));
+    let action = observer.on_fetch_snapshot_response(piece(3, 5, b"de"));
     assert_eq!(action, Action::AppendToSnapshot { id, bytes: Bytes::from_static(b"de"), last: true });
     assert_eq!(observer.next_request(), NextRequest::Log);
 }
@@ -123,7 +126,7 @@ fn fetches_a_snapshot_in_pieces() {
 fn refuses_wrong_pieces_of_a_snapshot() {
     for wrong in [piece(1, 5, b"abc"), piece(0, 2, b"abc"), piece(0, 5, b""), piece(0, i64::MAX, b"abc")] {
         let (mut observer, _) = fetching_a_snapshot();
-        assert!(matches!(observer.fetched_snapshot(wrong), Action::Wait(Some(_))));
+        assert!(matches!(observer.on_fetch_snapshot_response(wrong), Action::Wait(Some(_))));
         assert_eq!(observer.next_request(), NextRequest::Log);
     }
 }
@@ -135,16 +138,16 @@ fn reports_malformed_answers_and_foreign_clusters() {
         FetchResponse::default().with_error_code(ErrorCode::UNKNOWN_SERVER_ERROR.0),
         answer(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, -1, 0),
     ] {
-        assert!(matches!(observer().fetched(wrong, END), Action::Wait(Some(_))));
+        assert!(matches!(observer().on_fetch_response(wrong, END), Action::Wait(Some(_))));
     }
     let foreign = FetchResponse::default().with_error_code(ErrorCode::INCONSISTENT_CLUSTER_ID.0);
-    assert!(matches!(observer().fetched(foreign, END), Action::WrongCluster(_)));
+    assert!(matches!(observer().on_fetch_response(foreign, END), Action::WrongCluster(_)));
     let mut half = answer(ErrorCode::NONE, 3, 5);
     partition(&mut half).diverging_epoch = EpochEndOffset::default().with_epoch(2);
-    assert!(matches!(observer().fetched(half, END), Action::Wait(Some(_))));
+    assert!(matches!(observer().on_fetch_response(half, END), Action::Wait(Some(_))));
     let mut behind = answer(ErrorCode::NONE, 3, 5);
     partition(&mut behind).snapshot_id = WireId::default().with_end_offset(5).with_epoch(4);
-    assert!(matches!(observer().fetched(behind, END), Action::Wait(Some(_))));
+    assert!(matches!(observer().on_fetch_response(behind, END), Action::Wait(Some(_))));
 }
 
 #[test]

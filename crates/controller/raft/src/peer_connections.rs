@@ -20,30 +20,30 @@ impl<T> PeerConnections<T> {
     /// it came over the same connection.
     ///
     /// If the connection belonged to another node before, that node is forgotten.
-    pub fn heard(&mut self, connection: u64, node: NodeId, says: T) -> Option<T> {
+    pub fn record_message(&mut self, connection: u64, node: NodeId, info: T) -> Option<T> {
         if let Some(other) = self.connections.insert(connection, node)
             && other != node
         {
             self.nodes.remove(&other);
         }
-        let (before, said) = self.nodes.insert(node, (connection, says))?;
+        let (before, last_info) = self.nodes.insert(node, (connection, info))?;
         if before == connection {
-            return Some(said);
+            return Some(last_info);
         }
         self.connections.remove(&before);
         None
     }
 
     /// Records that a connection was closed. Returns the node whose last message came over it, if any.
-    pub fn closed(&mut self, connection: u64) -> Option<(NodeId, T)> {
+    pub fn record_close(&mut self, connection: u64) -> Option<(NodeId, T)> {
         let node = self.connections.remove(&connection)?;
-        let (_, said) = self.nodes.remove(&node)?;
-        Some((node, said))
+        let (_, last_info) = self.nodes.remove(&node)?;
+        Some((node, last_info))
     }
 
     /// Returns the information of a node whose last connection is open.
     pub fn get(&self, node: NodeId) -> Option<&T> {
-        self.nodes.get(&node).map(|(_, said)| said)
+        self.nodes.get(&node).map(|(_, last_info)| last_info)
     }
 }
 
@@ -54,37 +54,37 @@ mod tests {
     #[test]
     fn reports_node_when_its_last_connection_closes() {
         let mut peers = PeerConnections::default();
-        assert_eq!(peers.heard(1, 7, 'a'), None);
-        assert_eq!(peers.heard(3, 8, 'x'), None);
+        assert_eq!(peers.record_message(1, 7, 'a'), None);
+        assert_eq!(peers.record_message(3, 8, 'x'), None);
         // The node abandoned connection 1, but this side has not noticed.
-        assert_eq!(peers.heard(2, 7, 'b'), None);
-        assert_eq!(peers.heard(2, 7, 'c'), Some('b'));
-        assert_eq!(peers.closed(2), Some((7, 'c')));
+        assert_eq!(peers.record_message(2, 7, 'b'), None);
+        assert_eq!(peers.record_message(2, 7, 'c'), Some('b'));
+        assert_eq!(peers.record_close(2), Some((7, 'c')));
         assert_eq!((peers.get(7), peers.get(8)), (None, Some(&'x')));
         // An old connection says nothing about the node.
-        assert_eq!(peers.closed(1), None);
-        assert_eq!(peers.closed(9), None);
+        assert_eq!(peers.record_close(1), None);
+        assert_eq!(peers.record_close(9), None);
         // The node is back.
-        peers.heard(4, 7, 'd');
-        assert_eq!(peers.closed(4), Some((7, 'd')));
+        peers.record_message(4, 7, 'd');
+        assert_eq!(peers.record_close(4), Some((7, 'd')));
     }
 
     #[test]
     fn ignores_closed_connection_when_node_has_a_newer_one() {
         let mut peers = PeerConnections::default();
-        peers.heard(1, 7, ());
-        peers.heard(2, 7, ());
-        assert_eq!(peers.closed(1), None);
-        assert_eq!(peers.closed(2), Some((7, ())));
+        peers.record_message(1, 7, ());
+        peers.record_message(2, 7, ());
+        assert_eq!(peers.record_close(1), None);
+        assert_eq!(peers.record_close(2), Some((7, ())));
     }
 
     #[test]
     fn forgets_node_when_connection_changes_owner() {
         let mut peers = PeerConnections::default();
-        peers.heard(1, 7, 'a');
-        assert_eq!(peers.heard(1, 8, 'b'), None);
+        peers.record_message(1, 7, 'a');
+        assert_eq!(peers.record_message(1, 8, 'b'), None);
         assert_eq!(peers.get(7), None);
-        assert_eq!(peers.closed(1), Some((8, 'b')));
+        assert_eq!(peers.record_close(1), Some((8, 'b')));
         assert!(peers.connections.is_empty() && peers.nodes.is_empty());
     }
 }

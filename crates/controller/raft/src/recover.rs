@@ -50,16 +50,16 @@ pub(crate) fn recover<M: StateMachine>(
     options: &Options,
 ) -> Result<Recovered<M::State>, RaftError> {
     let Disk { keys, mut log, mut files, .. } = disk;
-    let old = RaftStore::open(keys)?;
-    let raft_end = old.as_ref().ok().map(end_of).transpose()?.flatten();
+    let old_store = RaftStore::open(keys)?;
+    let raft_end = old_store.as_ref().ok().map(end_of).transpose()?.flatten();
     let raft_end = raft_end.filter(|end| !is_longer(&*log, *end));
     // From here on, `raft` is `Some` only while raft's stored state is still considered usable.
-    let raft = if raft_end.is_some() { old.as_ref().ok() } else { None };
-    let mut chosen = SnapshotSelection::read(&*files, raft_end)?;
+    let raft = if raft_end.is_some() { old_store.as_ref().ok() } else { None };
+    let mut selection = SnapshotSelection::read(&*files, raft_end)?;
     let mut replayed =
-        ReplayedState::begin(codec, initial, options.initial_voters.membership(), &mut chosen)?;
+        ReplayedState::begin(codec, initial, options.initial_voters.membership(), &mut selection)?;
     let raft_start = raft.map(|raft| raft.compaction_point().offset);
-    let mut corruption = replayed.read_log(codec, &mut *log, &*files, &chosen, raft_start)?;
+    let mut corruption = replayed.read_log(codec, &mut *log, &*files, &selection, raft_start)?;
     let raft = raft.filter(|raft| !is_outdated(raft, &replayed));
     let mut progress = None;
     if let Some(raft) = raft
@@ -83,18 +83,18 @@ pub(crate) fn recover<M: StateMachine>(
             Some(RaftError::Corrupt { offset: 0, why: format!("it is empty in epoch {recorded_term}") });
     }
     let is_alone = is_alone && !has_lost_all;
-    let (mut store, (applied, compaction_points)) = match (old, progress, corruption) {
+    let (mut store, (applied, compaction_points)) = match (old_store, progress, corruption) {
         // A single voter has no other member from which it could get the lost records.
         (_, _, Some(error)) if is_alone => return Err(error),
         // Raft's state matches the metadata log, so it is kept.
         (Ok(store), Some(progress), _) => (store, progress),
-        (old, _, corruption) => {
+        (old_store, _, corruption) => {
             let store = match is_alone {
-                true => new_store::for_single_voter(old, &replayed, recorded_term, &mut *log, options)?,
-                false => new_store::for_rejoining(old, &replayed, corruption, &mut *log, options)?,
+                true => new_store::for_single_voter(old_store, &replayed, recorded_term, &mut *log, options)?,
+                false => new_store::for_rejoining(old_store, &replayed, corruption, &mut *log, options)?,
             };
-            let cut = store.compaction_point();
-            (store, (cut.index, CompactionPoints::new(cut, options.max_entries)))
+            let compaction_point = store.compaction_point();
+            (store, (compaction_point.index, CompactionPoints::new(compaction_point, options.max_entries)))
         }
     };
     if !is_alone && store.lost_term().is_none() && recorded_term > store.hard_state().term {
@@ -104,11 +104,11 @@ pub(crate) fn recover<M: StateMachine>(
         );
         store.set_rejoining(true)?;
     }
-    chosen.corrupt.iter().try_for_each(|(id, why)| files.quarantine(*id, why))?;
+    selection.corrupt.iter().try_for_each(|(id, why)| files.quarantine(*id, why))?;
     // A stored membership change was necessarily committed, so raise the commit index to it. A leader cannot
     // offer a snapshot until it has applied that change, and the quorum may depend on a voter that is waiting
     // for a snapshot.
-    store.committed_at_least(applied.max(store.conf_index()));
+    store.raise_commit_index(applied.max(store.conf_index()));
     Ok(Recovered { replayed, store, log, files, applied, compaction_points })
 }
 
@@ -142,9 +142,9 @@ fn is_outdated<S>(raft: &RaftStore, replayed: &ReplayedState<S>) -> bool {
 /// Returns the end offset of the metadata log after all entries of raft's log are applied. `None` if entries
 /// are missing in between.
 fn end_of(raft: &RaftStore) -> Result<Option<Offset>, RaftError> {
-    let cut = raft.compaction_point();
-    let mut index = cut.index;
-    let mut end = cut.offset;
+    let compaction_point = raft.compaction_point();
+    let mut index = compaction_point.index;
+    let mut end = compaction_point.offset;
     while index < raft.last_entry_index() {
         let entries = raft.read(index + 1, raft.last_entry_index() + 1, 1 << 20)?;
         if entries.is_empty() {
@@ -198,9 +198,9 @@ pub(crate) struct CompactionPoints {
 }
 
 impl CompactionPoints {
-    /// Records points after `cut`, two for every `max_entries` entries.
-    pub(crate) fn new(cut: CompactionPoint, max_entries: u64) -> Self {
-        Self { last: cut.index, step: (max_entries / 2).max(1), points: VecDeque::new() }
+    /// Records points after `compaction_point`, two for every `max_entries` entries.
+    pub(crate) fn new(compaction_point: CompactionPoint, max_entries: u64) -> Self {
+        Self { last: compaction_point.index, step: (max_entries / 2).max(1), points: VecDeque::new() }
     }
 
     /// Records a point after an applied entry, if it is far enough from the last point. `offset` is the end
@@ -214,11 +214,11 @@ impl CompactionPoints {
 
     /// Returns the newest point that still leaves enough entries for slow followers.
     pub(crate) fn take_due(&mut self) -> Option<CompactionPoint> {
-        let mut cut = None;
+        let mut compaction_point = None;
         while self.points.len() > 2 {
-            cut = self.points.pop_front();
+            compaction_point = self.points.pop_front();
         }
-        cut
+        compaction_point
     }
 }
 
@@ -230,9 +230,9 @@ fn last_applied(
     headers: &[Header],
     compaction_points: &mut CompactionPoints,
 ) -> Result<u64, RaftError> {
-    let cut = raft.compaction_point();
-    let mut applied = cut.index;
-    let mut offset = cut.offset;
+    let compaction_point = raft.compaction_point();
+    let mut applied = compaction_point.index;
+    let mut offset = compaction_point.offset;
     while applied < raft.last_entry_index() && offset < log_end {
         let entries = raft.read(applied + 1, raft.last_entry_index() + 1, 1 << 20)?;
         if entries.is_empty() {

@@ -34,20 +34,20 @@ pub(crate) struct VoterReports {
     own: u64,
     reports: BTreeMap<u64, Report>,
     /// Members that have sent any message.
-    heard: BTreeSet<u64>,
+    senders: BTreeSet<u64>,
     /// True if a leader has reported that this member is not a voter.
     is_observer: bool,
 }
 
 impl VoterReports {
     pub(crate) fn new(own: u64) -> Self {
-        Self { own, reports: BTreeMap::new(), heard: BTreeSet::new(), is_observer: false }
+        Self { own, reports: BTreeMap::new(), senders: BTreeSet::new(), is_observer: false }
     }
 
     /// Records that a member has sent a message. A member that knows no voters asks these members.
-    pub(crate) fn heard(&mut self, from: u64) {
-        if self.heard.len() < MAX_MEMBERS {
-            self.heard.insert(from);
+    pub(crate) fn record_sender(&mut self, from: u64) {
+        if self.senders.len() < MAX_MEMBERS {
+            self.senders.insert(from);
         }
     }
 
@@ -65,33 +65,34 @@ impl VoterReports {
         before.is_none()
     }
 
-    /// Returns the voters that must report. `known` lists the voters that this member knows of. That list may
-    /// be outdated, so the voters that they report are included too.
-    fn voters(&self, known: &[u64]) -> BTreeSet<u64> {
-        let reports = self.reports.iter().filter(|(from, _)| known.is_empty() || known.contains(from));
-        reports.flat_map(|(_, report)| &report.voters).chain(known).copied().collect()
+    /// Returns the voters that must report. `known_voters` lists the voters that this member knows of. That
+    /// list may be outdated, so the voters that they report are included too.
+    fn voters(&self, known_voters: &[u64]) -> BTreeSet<u64> {
+        let reports =
+            self.reports.iter().filter(|(from, _)| known_voters.is_empty() || known_voters.contains(from));
+        reports.flat_map(|(_, report)| &report.voters).chain(known_voters).copied().collect()
     }
 
     /// Returns the members to ask. Members that have reported are asked again, because voters change.
-    pub(crate) fn recipients(&self, known: &[u64]) -> BTreeSet<u64> {
-        let mut recipients = self.voters(known);
-        if known.is_empty() {
-            recipients.extend(&self.heard);
+    pub(crate) fn recipients(&self, known_voters: &[u64]) -> BTreeSet<u64> {
+        let mut recipients = self.voters(known_voters);
+        if known_voters.is_empty() {
+            recipients.extend(&self.senders);
         }
         recipients.remove(&self.own);
         recipients
     }
 
     /// Returns the voters that have not reported.
-    pub(crate) fn missing(&self, known: &[u64]) -> Vec<u64> {
-        let voters = self.voters(known).into_iter();
+    pub(crate) fn missing(&self, known_voters: &[u64]) -> Vec<u64> {
+        let voters = self.voters(known_voters).into_iter();
         voters.filter(|id| *id != self.own && !self.reports.contains_key(id)).collect()
     }
 
     /// Returns a position that covers every entry that this member may have acknowledged, or `None` while
     /// reports are missing.
-    pub(crate) fn goal(&self, known: &[u64]) -> Option<Position> {
-        let is_complete = self.is_observer || self.missing(known).is_empty();
+    pub(crate) fn goal(&self, known_voters: &[u64]) -> Option<Position> {
+        let is_complete = self.is_observer || self.missing(known_voters).is_empty();
         if is_complete { self.reports.values().map(|report| report.position).max() } else { None }
     }
 }
@@ -128,7 +129,7 @@ mod tests {
     #[test]
     fn asks_senders_when_it_knows_no_voters() {
         let mut reports = VoterReports::new(1);
-        reports.heard(2);
+        reports.record_sender(2);
         assert_eq!((reports.goal(&[]), reports.recipients(&[])), (None, [2].into()));
         reports.record(2, report(4, 90, &[1, 2, 3]));
         assert_eq!((reports.goal(&[]), reports.recipients(&[])), (None, [2, 3].into()));

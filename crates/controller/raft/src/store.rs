@@ -92,7 +92,7 @@ pub(crate) struct RaftStore {
     conf_state: ConfState,
     /// Index of the last entry whose change is in `conf_state`.
     conf_index: u64,
-    cut: CompactionPoint,
+    compaction_point: CompactionPoint,
     raft_id: u64,
     lost_term: Option<u64>,
     last: u64,
@@ -127,8 +127,8 @@ impl RaftStore {
     pub(crate) fn open(
         keys: Box<dyn KeyValueStore>,
     ) -> Result<Result<Self, Box<dyn KeyValueStore>>, RaftError> {
-        let Some(cut) = keys.get(COMPACTION_POINT)? else { return Ok(Err(keys)) };
-        let cut = CompactionPoint::decode(&cut)?;
+        let Some(compaction_point) = keys.get(COMPACTION_POINT)? else { return Ok(Err(keys)) };
+        let compaction_point = CompactionPoint::decode(&compaction_point)?;
         let hard_state = decoded(keys.get(HARD_STATE)?, "the hard state")?.unwrap_or_default();
         let Some(conf_state) = decoded(keys.get(CONF_STATE)?, "the members")? else { return Ok(Err(keys)) };
         let raft_id = number(keys.get(RAFT_ID)?, "this member's raft id")?;
@@ -139,36 +139,36 @@ impl RaftStore {
                 let index = key.get(1..9).and_then(|index| index.try_into().ok());
                 u64::from_be_bytes(index.ok_or(RaftError::BadStore { what: "an entry's key" })?)
             }
-            None => cut.index,
+            None => compaction_point.index,
         };
         let lost_term = number(keys.get(REJOINING)?, "the term of the lost log")?;
         Ok(Ok(Self {
             lost_term,
-            ..Self::with(keys, raft_id, hard_state, (conf_state, conf_index), cut, last)
+            ..Self::with(keys, raft_id, hard_state, (conf_state, conf_index), compaction_point, last)
         }))
     }
 
     /// Creates raft's state. The same write deletes the `old` state, or the remains of one.
     pub(crate) fn create(
         old: Result<Self, Box<dyn KeyValueStore>>,
-        beginning: InitialState,
+        initial_state: InitialState,
     ) -> Result<Self, RaftError> {
-        let InitialState { raft_id, voters, term, offset, lost_term } = beginning;
+        let InitialState { raft_id, voters, term, offset, lost_term } = initial_state;
         // Index 1 stands for all records before raft started. A new member lacks this entry, so the leader
         // sends it a snapshot.
-        let cut = if voters.is_empty() {
+        let compaction_point = if voters.is_empty() {
             CompactionPoint { index: 0, term: 0, offset }
         } else {
             CompactionPoint { index: 1, term, offset }
         };
         let conf_state = ConfState { voters, ..ConfState::default() };
-        let hard_state = HardState { term: cut.term, vote: 0, commit: cut.index };
+        let hard_state = HardState { term: compaction_point.term, vote: 0, commit: compaction_point.index };
         let mut changes = vec![
             KeyChange::DeleteRange(Vec::new(), vec![u8::MAX; 16]),
-            put(COMPACTION_POINT, cut.encode().to_vec()),
+            put(COMPACTION_POINT, compaction_point.encode().to_vec()),
             put(RAFT_ID, raft_id.to_be_bytes().to_vec()),
             put(CONF_STATE, conf_state.encode_to_vec()),
-            put(CONF_INDEX, cut.index.to_be_bytes().to_vec()),
+            put(CONF_INDEX, compaction_point.index.to_be_bytes().to_vec()),
             put(HARD_STATE, hard_state.encode_to_vec()),
         ];
         changes.extend(lost_term.map(|term| put(REJOINING, term.to_be_bytes().to_vec())));
@@ -177,7 +177,14 @@ impl RaftStore {
         let sync = old.is_ok() || lost_term.is_some_and(|term| term > 0);
         let mut keys = old.map_or_else(|keys| keys, |old| old.keys);
         keys.write(changes, sync)?;
-        let store = Self::with(keys, raft_id, hard_state, (conf_state, cut.index), cut, cut.index);
+        let store = Self::with(
+            keys,
+            raft_id,
+            hard_state,
+            (conf_state, compaction_point.index),
+            compaction_point,
+            compaction_point.index,
+        );
         Ok(Self { lost_term, ..store })
     }
 
@@ -204,7 +211,7 @@ impl RaftStore {
         raft_id: u64,
         hard_state: HardState,
         (conf_state, conf_index): (ConfState, u64),
-        cut: CompactionPoint,
+        compaction_point: CompactionPoint,
         last: u64,
     ) -> Self {
         Self {
@@ -212,7 +219,7 @@ impl RaftStore {
             hard_state,
             conf_state,
             conf_index,
-            cut,
+            compaction_point,
             raft_id,
             lost_term: None,
             last,
@@ -224,7 +231,7 @@ impl RaftStore {
     }
 
     pub(crate) fn compaction_point(&self) -> CompactionPoint {
-        self.cut
+        self.compaction_point
     }
 
     /// Returns the raft id that this member was created with.
@@ -251,7 +258,7 @@ impl RaftStore {
     }
 
     /// Records that entries up to `index` are committed. raft-rs must not start with a lower commit index.
-    pub(crate) fn committed_at_least(&mut self, index: u64) {
+    pub(crate) fn raise_commit_index(&mut self, index: u64) {
         self.hard_state.commit = self.hard_state.commit.max(index);
     }
 
@@ -299,15 +306,15 @@ impl RaftStore {
     /// Removes entries from the cache that a new leader replaces.
     fn remove_cached_from(&mut self, index: u64) {
         while self.cache.back().is_some_and(|entry| entry.index >= index) {
-            let gone = self.cache.pop_back().expect("checked above");
-            self.cache_bytes -= gone.data.len();
+            let evicted = self.cache.pop_back().expect("checked above");
+            self.cache_bytes -= evicted.data.len();
         }
     }
 
     fn trim_cache(&mut self) {
         while self.cache.len() > CACHE_ENTRIES || (self.cache.len() > 1 && self.cache_bytes > CACHE_BYTES) {
-            let gone = self.cache.pop_front().expect("checked above");
-            self.cache_bytes -= gone.data.len();
+            let evicted = self.cache.pop_front().expect("checked above");
+            self.cache_bytes -= evicted.data.len();
         }
     }
 
@@ -322,16 +329,16 @@ impl RaftStore {
         self.keys.write(vec![state, put(CONF_INDEX, index.to_be_bytes().to_vec())], true)
     }
 
-    /// Deletes entries up to `cut`. The metadata log must hold them durably.
-    pub(crate) fn compact(&mut self, cut: CompactionPoint) -> Result<(), RaftError> {
+    /// Deletes entries up to `compaction_point`. The metadata log must hold them durably.
+    pub(crate) fn compact(&mut self, compaction_point: CompactionPoint) -> Result<(), RaftError> {
         let changes = vec![
-            put(COMPACTION_POINT, cut.encode().to_vec()),
-            delete_entries(self.cut.index + 1, cut.index + 1),
+            put(COMPACTION_POINT, compaction_point.encode().to_vec()),
+            delete_entries(self.compaction_point.index + 1, compaction_point.index + 1),
         ];
-        self.cut = cut;
-        while self.cache.front().is_some_and(|entry| entry.index <= cut.index) {
-            let gone = self.cache.pop_front().expect("checked above");
-            self.cache_bytes -= gone.data.len();
+        self.compaction_point = compaction_point;
+        while self.cache.front().is_some_and(|entry| entry.index <= compaction_point.index) {
+            let evicted = self.cache.pop_front().expect("checked above");
+            self.cache_bytes -= evicted.data.len();
         }
         // No sync is needed, because at worst a power failure brings back entries that are no longer needed.
         self.keys.write(changes, false)
@@ -340,30 +347,30 @@ impl RaftStore {
     /// Replaces the whole log by the position of a leader's snapshot.
     pub(crate) fn install(
         &mut self,
-        cut: CompactionPoint,
+        compaction_point: CompactionPoint,
         conf_state: ConfState,
         hard_state: &HardState,
     ) -> Result<(), RaftError> {
         let changes = vec![
             delete_entries(0, u64::MAX),
-            put(COMPACTION_POINT, cut.encode().to_vec()),
-            put(CONF_INDEX, cut.index.to_be_bytes().to_vec()),
+            put(COMPACTION_POINT, compaction_point.encode().to_vec()),
+            put(CONF_INDEX, compaction_point.index.to_be_bytes().to_vec()),
             put(CONF_STATE, conf_state.encode_to_vec()),
             put(HARD_STATE, hard_state.encode_to_vec()),
         ];
         self.keys.write(changes, true)?;
-        self.last = cut.index;
-        self.cut = cut;
+        self.last = compaction_point.index;
+        self.compaction_point = compaction_point;
         self.conf_state = conf_state;
         self.hard_state = hard_state.clone();
-        self.conf_index = cut.index;
+        self.conf_index = compaction_point.index;
         self.cache.clear();
         self.cache_bytes = 0;
         Ok(())
     }
 
     /// True if a follower has needed a snapshot since the last call.
-    pub(crate) fn snapshot_requested(&self) -> bool {
+    pub(crate) fn take_snapshot_request(&self) -> bool {
         self.snapshot_requested.take()
     }
 
@@ -434,7 +441,7 @@ impl Storage for RaftStore {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low <= self.cut.index {
+        if low <= self.compaction_point.index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
         assert!(high <= self.last + 1, "raft-rs read an entry that was never written");
@@ -442,10 +449,10 @@ impl Storage for RaftStore {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        if index == self.cut.index {
-            return Ok(self.cut.term);
+        if index == self.compaction_point.index {
+            return Ok(self.compaction_point.term);
         }
-        if index < self.cut.index {
+        if index < self.compaction_point.index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
         if index > self.last {
@@ -462,7 +469,7 @@ impl Storage for RaftStore {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.cut.index + 1)
+        Ok(self.compaction_point.index + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
@@ -471,7 +478,9 @@ impl Storage for RaftStore {
 
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         match &self.snapshot {
-            Some(snapshot) if snapshot.get_metadata().index >= request_index.max(self.cut.index) => {
+            Some(snapshot)
+                if snapshot.get_metadata().index >= request_index.max(self.compaction_point.index) =>
+            {
                 Ok(snapshot.clone())
             }
             _ => {
@@ -492,9 +501,9 @@ mod tests {
     fn refuses_numbers_of_wrong_length() {
         let founded = || {
             let mut disk = MemoryDisk::default();
-            let beginning =
+            let initial_state =
                 InitialState { raft_id: 7, voters: vec![7, 8], term: 3, offset: 0, lost_term: None };
-            RaftStore::create(Err(Box::new(disk.clone())), beginning).expect("memory");
+            RaftStore::create(Err(Box::new(disk.clone())), initial_state).expect("memory");
             let opened = RaftStore::open(Box::new(disk.clone())).expect("whole").ok().expect("created");
             assert_eq!((opened.raft_id(), opened.conf_index()), (7, 1));
             move |key: &[u8], value: &[u8]| {

@@ -59,8 +59,8 @@ impl StrandedObservers {
     }
 
     fn requests(&mut self, observer: NodeId) -> Option<&mut ObserverContacts> {
-        let has_room = self.observers.len() < MAX_OBSERVERS || self.observers.contains_key(&observer);
-        has_room.then(|| self.observers.entry(observer).or_default())
+        let has_capacity = self.observers.len() < MAX_OBSERVERS || self.observers.contains_key(&observer);
+        has_capacity.then(|| self.observers.entry(observer).or_default())
     }
 
     /// If a majority of the observers is stranded, returns the one of `followers` that should take over,

@@ -92,7 +92,7 @@ struct Contents {
     log: MemoryLog,
     synced_log: MemoryLog,
     files: BTreeMap<SnapshotId, Bytes>,
-    noted: Option<LeaderEpoch>,
+    recorded_epoch: Option<LeaderEpoch>,
     /// Number of writes that still succeed; `None` for no limit.
     writes_left: Option<u64>,
 }
@@ -283,7 +283,7 @@ impl Files for MemoryDisk {
     }
 
     fn record_leader(&mut self, _: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
-        self.contents().noted = Some(epoch);
+        self.contents().recorded_epoch = Some(epoch);
         Ok(())
     }
 
@@ -292,7 +292,7 @@ impl Files for MemoryDisk {
     }
 
     fn recorded_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError> {
-        Ok(self.contents().noted)
+        Ok(self.contents().recorded_epoch)
     }
 }
 

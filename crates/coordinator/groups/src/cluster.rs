@@ -12,7 +12,7 @@ pub struct MetadataChange {
     before: Image,
     image: Arc<Image>,
     /// Topics that were created or deleted, or whose partitions or replicas have changed.
-    reshaped: Vec<Arc<str>>,
+    changed_topics: Vec<Arc<str>>,
     /// True if a regular expression may now match a different set of topics.
     affects_regexes: bool,
     pub(crate) deleted: Vec<DeletedTopic>,
@@ -27,11 +27,11 @@ impl MetadataChange {
             old.iter().map(|(_, it)| &it.replicas).eq(new.iter().map(|(_, it)| &it.replicas))
         };
         let moved = changed.iter().filter(|(old, new)| !has_same_replicas(old, new)).map(|(_, new)| new);
-        let reshaped: Vec<_> =
+        let changed_topics: Vec<_> =
             created.iter().chain(&deleted).chain(moved).map(|it| it.name.clone()).collect();
         let affects_regexes =
             !created.is_empty() || !deleted.is_empty() || !Arc::ptr_eq(&before.security, &image.security);
-        let is_same = reshaped.is_empty()
+        let is_same = changed_topics.is_empty()
             && !affects_regexes
             && Arc::ptr_eq(&before.configs, &image.configs)
             && Arc::ptr_eq(&before.brokers, &image.brokers);
@@ -39,7 +39,7 @@ impl MetadataChange {
         (!is_same).then(|| Self {
             before: before.clone(),
             image: image.clone(),
-            reshaped,
+            changed_topics,
             affects_regexes,
             deleted,
         })
@@ -74,9 +74,9 @@ impl ClusterView {
 
     pub(crate) fn apply(&mut self, change: &MetadataChange) {
         self.image = change.image.clone();
-        self.topics_version += u64::from(!change.reshaped.is_empty());
+        self.topics_version += u64::from(!change.changed_topics.is_empty());
         self.regex_inputs_version += u64::from(change.affects_regexes);
-        for name in &change.reshaped {
+        for name in &change.changed_topics {
             self.hashes.remove(name);
         }
     }

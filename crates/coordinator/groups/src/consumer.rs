@@ -44,7 +44,7 @@ pub(crate) struct Subscriptions {
     /// The topics that each regular expression matched when it was last resolved.
     resolved: BTreeMap<Arc<str>, Arc<ResolvedRegex>>,
     /// The value of the group's [`ConsumerGroupRecord::LegacyPartitionMetadata`] record, if it has one.
-    old_topics: Option<Bytes>,
+    legacy_partition_metadata: Option<Bytes>,
     refresh: RegexRefresh,
     /// True if a downgrade was rolled back because the log refused its records, perhaps because the classic
     /// group's record was too large. The next removal of a member then does not attempt a downgrade.
@@ -61,9 +61,9 @@ impl Subscriptions {
     }
 
     /// Returns the hash of the topics of all members.
-    fn hash(&self, turn: &mut DecisionContext<'_, '_>) -> i64 {
-        let topics = self.existing_topics(&turn.cluster.image);
-        turn.cluster.hash(topics.keys())
+    fn hash(&self, context: &mut DecisionContext<'_, '_>) -> i64 {
+        let topics = self.existing_topics(&context.cluster.image);
+        context.cluster.hash(topics.keys())
     }
 
     /// Returns the assignor that most members prefer, or the broker's first one.
@@ -93,10 +93,10 @@ pub(crate) fn existing_topics<'a>(
     }
 }
 
-/// Increments the count of `key` if `comes` is true, and decrements it otherwise. A count of 0 is removed.
-pub(crate) fn adjust_count(counts: &mut BTreeMap<Arc<str>, usize>, key: &Arc<str>, comes: bool) {
+/// Increments the count of `key` if `is_added` is true, and decrements it otherwise. A count of 0 is removed.
+pub(crate) fn adjust_count(counts: &mut BTreeMap<Arc<str>, usize>, key: &Arc<str>, is_added: bool) {
     let count = counts.entry(key.clone()).or_default();
-    *count = if comes { *count + 1 } else { count.saturating_sub(1) };
+    *count = if is_added { *count + 1 } else { count.saturating_sub(1) };
     if *count == 0 {
         counts.remove(key);
     }
@@ -123,7 +123,8 @@ impl GroupTypeRules for Consumer {
 
     fn state_memory(state: &Subscriptions) -> usize {
         let resolved: usize = state.resolved.values().map(|regex| regex.topics.len()).sum();
-        memory::ENTRY * (state.topics.len() + resolved) + state.old_topics.as_ref().map_or(0, Bytes::len)
+        memory::ENTRY * (state.topics.len() + resolved)
+            + state.legacy_partition_metadata.as_ref().map_or(0, Bytes::len)
     }
 
     fn record(group: Arc<str>, record: ModernRecord<Self>) -> Record {
@@ -141,7 +142,10 @@ impl GroupTypeRules for Consumer {
                 ConsumerGroupRecord::Regex(regex, former)
             }
             ConsumerGroupRecord::LegacyPartitionMetadata(value) => {
-                ConsumerGroupRecord::LegacyPartitionMetadata(mem::replace(&mut state.old_topics, value))
+                ConsumerGroupRecord::LegacyPartitionMetadata(mem::replace(
+                    &mut state.legacy_partition_metadata,
+                    value,
+                ))
             }
         }
     }
@@ -151,7 +155,7 @@ impl GroupTypeRules for Consumer {
             [Some(topics.clone()), None].map(|it| ConsumerGroupRecord::Regex(regex.clone(), it))
         });
         let old = state
-            .old_topics
+            .legacy_partition_metadata
             .iter()
             .map(|value| [Some(value.clone()), None].map(ConsumerGroupRecord::LegacyPartitionMetadata));
         regexes.chain(old).collect()
@@ -159,35 +163,35 @@ impl GroupTypeRules for Consumer {
 
     fn recount(state: &mut Subscriptions, former: Option<&Subscription>, new: Option<&Subscription>) {
         let has_same_topics = former.map(|it| &it.topics) == new.map(|it| &it.topics);
-        for (subscription, comes) in [(former, false), (new, true)] {
+        for (subscription, is_added) in [(former, false), (new, true)] {
             let Some(Subscription { topics, regex, assignor, .. }) = subscription else { continue };
             if !has_same_topics {
-                topics.iter().for_each(|topic| adjust_count(&mut state.topics, topic, comes));
+                topics.iter().for_each(|topic| adjust_count(&mut state.topics, topic, is_added));
             }
-            assignor.iter().for_each(|name| adjust_count(&mut state.assignors, name, comes));
+            assignor.iter().for_each(|name| adjust_count(&mut state.assignors, name, is_added));
             if !regex.is_empty() {
-                adjust_count(&mut state.regexes, regex, comes);
+                adjust_count(&mut state.regexes, regex, is_added);
             }
         }
     }
 
     fn reset_cached_state(state: &mut Subscriptions) {
-        state.refresh.repeat();
+        state.refresh.force_refresh();
     }
 
-    fn clean_up(group: &mut ConsumerGroup, turn: &mut DecisionContext<'_, '_>, _: &[Arc<str>]) -> i64 {
-        group.drop_unused_regexes(turn);
-        group.type_state.hash(turn)
+    fn clean_up(group: &mut ConsumerGroup, context: &mut DecisionContext<'_, '_>, _: &[Arc<str>]) -> i64 {
+        group.drop_unused_regexes(context);
+        group.type_state.hash(context)
     }
 
-    fn assignor(group: &ConsumerGroup, turn: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {
-        let image = turn.cluster.image.clone();
+    fn assignor(group: &ConsumerGroup, context: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {
+        let image = context.cluster.image.clone();
         let resolved = group.type_state.resolved.clone();
         let topics = group.type_state.existing_topics(&image);
         let size = topics.values().map(|topic| topic.partitions.len() + group.len()).sum();
         // Subscribed topics that do not exist must be looked up too, so they count toward the size.
-        let size = group.profiles.values().map(|it| it.details.topics.len()).sum::<usize>().max(size);
-        let assignor = group.type_state.assignor(turn.config);
+        let size = group.member_metadata.values().map(|it| it.details.topics.len()).sum::<usize>().max(size);
+        let assignor = group.type_state.assignor(context.config);
         modern::Assignor {
             size,
             assign: Box::new(move |members| assign(assignor, members, &resolved, &image)),
@@ -242,12 +246,12 @@ fn assign(
         partitions.extend(&topics);
         topics.into_keys().collect()
     };
-    let topics: Vec<Arc<[TopicId]>> = (members.iter().map(|member| &member.profile.details))
+    let topics: Vec<Arc<[TopicId]>> = (members.iter().map(|member| &member.metadata.details))
         .map(|it| lists.entry((&it.topics, &it.regex)).or_insert_with(|| ids_of(it)).clone())
         .collect();
     let subscribers: Vec<Subscriber<'_>> = (members.iter().zip(&topics))
         .map(|(member, topics)| Subscriber {
-            instance_id: member.profile.instance_id.as_deref(),
+            instance_id: member.metadata.instance_id.as_deref(),
             topics,
             previous: &member.target,
         })

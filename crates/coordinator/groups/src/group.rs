@@ -43,7 +43,7 @@ impl Group {
     /// the heartbeat.
     pub(crate) fn open_modern(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         group_type: GroupType,
         member: &MemberHeartbeat,
         is_new: bool,
@@ -61,28 +61,28 @@ impl Group {
             ));
         } else if is_new {
             self.members = GroupMembership::new(group_type, &self.id);
-            turn.check_expiry_within(&self.id, 0);
+            context.check_expiry_within(&self.id, 0);
         } else if member.joins()
             && group_type != GroupType::Share
             && self.members.group_type() == GroupType::Classic
             && self.members.is_empty()
         {
-            self.change_type(turn, GroupMembership::new(group_type, &self.id));
+            self.change_type(context, GroupMembership::new(group_type, &self.id));
         }
         Ok(())
     }
 
     /// Changes the group's type. Writes a tombstone for every old key, followed by the records of the new
     /// members.
-    pub(crate) fn change_type(&mut self, turn: &mut DecisionContext<'_, '_>, members: GroupMembership) {
+    pub(crate) fn change_type(&mut self, context: &mut DecisionContext<'_, '_>, members: GroupMembership) {
         let mut former = mem::replace(&mut self.members, members);
-        former.stop(turn);
+        former.stop(context);
         let tombstones = former.tombstones();
         self.replaced.push(former);
-        turn.will_undo(Undo::Restore);
-        turn.records.extend(tombstones.into_iter().chain(self.members.records()));
-        self.members.start_timers(turn);
-        turn.check_expiry_within(&self.id, 0);
+        context.register_undo(Undo::Restore);
+        context.records.extend(tombstones.into_iter().chain(self.members.records()));
+        self.members.start_timers(context);
+        context.check_expiry_within(&self.id, 0);
     }
 }
 
@@ -229,22 +229,22 @@ impl GroupMembership {
     }
 
     /// Starts the timers of members that were loaded, converted or restored.
-    pub(crate) fn start_timers(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn start_timers(&mut self, context: &mut DecisionContext<'_, '_>) {
         match self {
-            Self::Classic(group) => group.start_timers(turn),
-            Self::Consumer(group) => group.start_timers(turn),
-            Self::Streams(group) => group.start_timers(turn),
-            Self::Share(group) => group.start_timers(turn),
+            Self::Classic(group) => group.start_timers(context),
+            Self::Consumer(group) => group.start_timers(context),
+            Self::Streams(group) => group.start_timers(context),
+            Self::Share(group) => group.start_timers(context),
         }
     }
 
     /// Cancels all timers, and fails the pending requests.
-    pub(crate) fn stop(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn stop(&mut self, context: &mut DecisionContext<'_, '_>) {
         match self {
-            Self::Classic(group) => group.stop(turn),
-            Self::Consumer(group) => group.stop_timers(turn),
-            Self::Streams(group) => group.stop_timers(turn),
-            Self::Share(group) => group.stop_timers(turn),
+            Self::Classic(group) => group.stop(context),
+            Self::Consumer(group) => group.stop_timers(context),
+            Self::Streams(group) => group.stop_timers(context),
+            Self::Share(group) => group.stop_timers(context),
         }
     }
 }

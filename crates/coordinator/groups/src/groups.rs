@@ -49,7 +49,7 @@ type GroupDecision = DecisionOf<Groups>;
 pub struct Groups {
     groups: HashMap<Arc<str>, Group>,
     shared: GroupsContext,
-    open: OpenTransactions,
+    open_transactions: OpenTransactions,
     /// Tombstones that are missing from the log, by group. They are for the keys of a type that the group had
     /// earlier.
     missing_tombstones: BTreeMap<Arc<str>, Vec<Record>>,
@@ -64,7 +64,7 @@ impl Groups {
         Self {
             groups: HashMap::new(),
             shared: GroupsContext { config, cluster, timers, log_lines: Vec::new(), work: Vec::new() },
-            open: OpenTransactions::default(),
+            open_transactions: OpenTransactions::default(),
             missing_tombstones: BTreeMap::new(),
             journal: UndoJournal::default(),
         }
@@ -90,37 +90,37 @@ impl Groups {
         self.groups.get(id).map(|group| &group.members).ok_or_else(unknown)
     }
 
-    /// Runs `rule` on a group, which is created if it does not exist. An error undoes all changes.
+    /// Runs `action` on a group, which is created if it does not exist. An error undoes all changes.
     fn change<R>(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
-        rule: impl FnOnce(&mut Group, &mut DecisionContext<'_, '_>) -> Result<R, ApiError>,
+        action: impl FnOnce(&mut Group, &mut DecisionContext<'_, '_>) -> Result<R, ApiError>,
     ) -> (GroupDecision, Result<R, ApiError>) {
-        let mut rule = Some(rule);
+        let mut action = Some(action);
         let mut result = None;
-        let decision = self.run_rule(ctx, id, &mut |group, turn| {
-            result = rule.take().map(|rule| rule(group, turn));
+        let decision = self.run_action(ctx, id, &mut |group, context| {
+            result = action.take().map(|action| action(group, context));
             matches!(result, Some(Ok(_)))
         });
         (decision, result.expect("the rule runs once"))
     }
 
-    /// The non-generic body of [`change`](Self::change), which is compiled only once. `rule` returns true if
-    /// it succeeds.
-    fn run_rule(
+    /// The non-generic body of [`change`](Self::change), which is compiled only once. `action` returns true
+    /// if it succeeds.
+    fn run_action(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
-        rule: &mut dyn FnMut(&mut Group, &mut DecisionContext<'_, '_>) -> bool,
+        action: &mut dyn FnMut(&mut Group, &mut DecisionContext<'_, '_>) -> bool,
     ) -> GroupDecision {
-        let mut turn = self.shared.turn(ctx);
+        let mut context = self.shared.begin_decision(ctx);
         let group = self.groups.entry(id.clone()).or_insert_with(|| {
-            turn.will_undo(Undo::Remove);
+            context.register_undo(Undo::Remove);
             Group::new(id.clone())
         });
         let before = group.expiry_inputs();
-        let has_succeeded = rule(group, &mut turn);
+        let has_succeeded = action(group, &mut context);
         if cfg!(debug_assertions)
             && let GroupMembership::Classic(group) = &group.members
             && group.is_small()
@@ -128,36 +128,37 @@ impl Groups {
             group.check();
         }
         if group.expiry_inputs() != before || group.is_new() {
-            group.schedule_expiry(&mut turn);
+            group.schedule_expiry(&mut context);
         }
-        let undo = mem::take(&mut turn.undo);
+        let undo = mem::take(&mut context.undo);
         let replaced = mem::take(&mut group.replaced);
-        let records = turn.records.len();
-        let mut journal = UndoJournal { group: id.clone(), records, undo, replaced, repair: None };
+        let records = context.records.len();
+        let mut journal =
+            UndoJournal { group: id.clone(), records, undo, replaced, missing_tombstones: None };
         if !has_succeeded {
-            turn.records.clear();
-            turn.log_lines.clear();
-            journal.undo_from(0, &mut self.groups, &mut turn);
+            context.records.clear();
+            context.log_lines.clear();
+            journal.undo_from(0, &mut self.groups, &mut context);
         }
         self.journal = journal;
-        turn.finish()
+        context.finish()
     }
 
-    /// Runs `rule` on a group, if it exists.
+    /// Runs `action` on a group, if it exists.
     fn on_group(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
-        rule: impl FnOnce(&mut Group, &mut DecisionContext<'_, '_>),
+        action: impl FnOnce(&mut Group, &mut DecisionContext<'_, '_>),
     ) -> GroupDecision {
         if !self.groups.contains_key(id) {
             return Decision::nothing();
         }
-        let rule = |group: &mut Group, turn: &mut DecisionContext<'_, '_>| {
-            rule(group, turn);
+        let action = |group: &mut Group, context: &mut DecisionContext<'_, '_>| {
+            action(group, context);
             Ok(())
         };
-        self.change(ctx, id, rule).0
+        self.change(ctx, id, action).0
     }
 
     /// Applies a change of the metadata. If topics were deleted, all groups drop their offsets and share
@@ -169,20 +170,20 @@ impl Groups {
         change: &MetadataChange,
     ) -> GroupDecision {
         self.shared.cluster.apply(change);
-        let mut turn = self.shared.turn(ctx);
+        let mut context = self.shared.begin_decision(ctx);
         if !change.deleted.is_empty() {
             let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();
             groups.shared_sort_by(|a, b| a.id.cmp(&b.id));
             let ids: HashMap<&str, _> = change.deleted.iter().map(|topic| (&*topic.name, topic.id)).collect();
             for group in groups {
-                group.delete_topics(&mut turn, &ids);
+                group.delete_topics(&mut context, &ids);
                 if let GroupMembership::Share(group) = &mut group.members {
-                    group.forget_topics(&mut turn, &change.deleted);
+                    group.forget_topics(&mut context, &change.deleted);
                 }
             }
-            turn.answer(from, GroupResponse::Done(ErrorCode::NONE));
+            context.respond(from, GroupResponse::Done(ErrorCode::NONE));
         }
-        turn.finish()
+        context.finish()
     }
 
     /// Passes an expired timer to its group. A timer of a type that the group no longer has is ignored.
@@ -196,14 +197,16 @@ impl Groups {
         } else if matches!(timer, Timer::MissingTombstones(_)) {
             return self.write_missing_tombstones(ctx, id);
         }
-        self.on_group(ctx, id, |group, turn| match (timer, &mut group.members) {
-            (Timer::Classic(_, timer), GroupMembership::Classic(group)) => group.on_timer(turn, timer),
-            (Timer::Modern(_, timer), GroupMembership::Consumer(_)) => group.on_consumer_timer(turn, timer),
-            (Timer::Modern(_, timer), GroupMembership::Streams(group)) => group.on_timer(turn, timer),
-            (Timer::Modern(_, timer), GroupMembership::Share(_)) => group.on_share_timer(turn, timer),
+        self.on_group(ctx, id, |group, context| match (timer, &mut group.members) {
+            (Timer::Classic(_, timer), GroupMembership::Classic(group)) => group.on_timer(context, timer),
+            (Timer::Modern(_, timer), GroupMembership::Consumer(_)) => {
+                group.on_consumer_timer(context, timer)
+            }
+            (Timer::Modern(_, timer), GroupMembership::Streams(group)) => group.on_timer(context, timer),
+            (Timer::Modern(_, timer), GroupMembership::Share(_)) => group.on_share_timer(context, timer),
             (Timer::Expiry(_), _) => {
-                group.expire(turn);
-                group.schedule_expiry(turn);
+                group.expire(context);
+                group.schedule_expiry(context);
             }
             _ => {}
         })
@@ -230,7 +233,7 @@ impl Core for Groups {
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Command) -> GroupDecision {
         self.journal.undo.clear();
         self.journal.replaced.clear();
-        self.journal.repair = None;
+        self.journal.missing_tombstones = None;
         match command {
             Command::Classic(command) => self.decide_classic(ctx, from, command),
             Command::Consumer(command) => self.decide_consumer(ctx, from, command),
@@ -244,11 +247,11 @@ impl Core for Groups {
                 self.delete_share_group(ctx, from, &delete.0)
             }
             Command::Delete(delete) => {
-                let mut turn = self.shared.turn(ctx);
+                let mut context = self.shared.begin_decision(ctx);
                 let group = self.groups.get(&delete.0);
-                let error = group.map_or(ErrorCode::GROUP_ID_NOT_FOUND, |group| group.delete(&mut turn));
-                turn.answer(from, GroupResponse::Done(error));
-                turn.finish()
+                let error = group.map_or(ErrorCode::GROUP_ID_NOT_FOUND, |group| group.delete(&mut context));
+                context.respond(from, GroupResponse::Done(error));
+                context.finish()
             }
             Command::Metadata(change) => self.on_metadata(ctx, from, &change),
             Command::Reconfigure(config) => {
@@ -263,7 +266,7 @@ impl Core for Groups {
         for record in records {
             match record {
                 Record::Offset { group, topic, partition, value } => {
-                    self.committed((group.clone(), topic.clone(), *partition), value.clone());
+                    self.apply_committed_offset((group.clone(), topic.clone(), *partition), value.clone());
                 }
                 Record::TransactionalOffset { producer: (id, _), offset } => {
                     self.replay_transactional(*id, (**offset).clone());
@@ -391,32 +394,37 @@ impl Coordinator for Groups {
     }
 
     fn lead(&mut self, ctx: &mut Ctx<'_>) -> GroupDecision {
-        let mut turn = self.shared.turn(ctx);
+        let mut context = self.shared.begin_decision(ctx);
         for id in self.missing_tombstones.keys() {
-            turn.timers.set(Timer::MissingTombstones(id.clone()), turn.after(0));
+            context.timers.set(Timer::MissingTombstones(id.clone()), context.after(0));
         }
         // Sort the groups, so that simulations are deterministic.
         let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();
         groups.shared_sort_by(|a, b| a.id.cmp(&b.id));
         for group in groups {
-            group.members.start_timers(&mut turn);
+            group.members.start_timers(&mut context);
             match &mut group.members {
-                GroupMembership::Classic(group) => group.shrink_if_too_large(&mut turn),
-                GroupMembership::Consumer(group) => group.expel_inconsistent(&mut turn),
-                GroupMembership::Streams(group) => group.start_leading(&mut turn),
-                GroupMembership::Share(group) => group.start_leading(&mut turn),
+                GroupMembership::Classic(group) => group.shrink_if_too_large(&mut context),
+                GroupMembership::Consumer(group) => group.expel_inconsistent(&mut context),
+                GroupMembership::Streams(group) => group.start_leading(&mut context),
+                GroupMembership::Share(group) => group.start_leading(&mut context),
             }
-            group.schedule_expiry(&mut turn);
+            group.schedule_expiry(&mut context);
         }
-        turn.finish()
+        context.finish()
     }
 
-    fn refused(&mut self, ctx: &mut Ctx<'_>, decision: GroupDecision, error: ErrorCode) -> GroupDecision {
+    fn on_append_refused(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        decision: GroupDecision,
+        error: ErrorCode,
+    ) -> GroupDecision {
         self.undo(ctx, decision, error)
     }
 
-    fn failed(answer: GroupResponse, error: ErrorCode) -> GroupResponse {
-        answer.failed(error)
+    fn error_response(response: GroupResponse, error: ErrorCode) -> GroupResponse {
+        response.failed(error)
     }
 
     fn take_work(&mut self) -> Vec<Work> {
@@ -430,8 +438,8 @@ impl Coordinator for Groups {
 
 /// Returns the groups that pass the filters, sorted by id.
 fn list<'a>(groups: impl Iterator<Item = &'a Group>, filter: &ListGroups) -> Vec<ListedGroup> {
-    let matches = |wanted: &HashSet<String>, name: &str| {
-        wanted.is_empty() || wanted.contains(&name.to_ascii_lowercase())
+    let matches = |accepted: &HashSet<String>, name: &str| {
+        accepted.is_empty() || accepted.contains(&name.to_ascii_lowercase())
     };
     let mut listed: Vec<ListedGroup> = groups
         .filter(|group| matches(&filter.types, group.members.group_type().name()))

@@ -69,7 +69,7 @@ pub(crate) trait GroupTypeRules: GroupKind {
     fn command(assigned: ComputedAssignment<Self>) -> Command;
 
     /// Applies a type-specific record. Returns the record with the key's previous value.
-    fn apply(state: &mut Self::State, own: Self::SpecificRecord) -> Self::SpecificRecord;
+    fn apply(state: &mut Self::State, specific: Self::SpecificRecord) -> Self::SpecificRecord;
 
     /// Returns the current type-specific records, each with its tombstone.
     fn specific_records(state: &Self::State) -> Vec<[Self::SpecificRecord; 2]>;
@@ -81,10 +81,14 @@ pub(crate) trait GroupTypeRules: GroupKind {
     fn reset_cached_state(state: &mut Self::State);
 
     /// Removes the state of members that have left. Returns the metadata hash of the group's topics.
-    fn clean_up(group: &mut ModernGroup<Self>, turn: &mut DecisionContext<'_, '_>, gone: &[Arc<str>]) -> i64;
+    fn clean_up(
+        group: &mut ModernGroup<Self>,
+        context: &mut DecisionContext<'_, '_>,
+        gone: &[Arc<str>],
+    ) -> i64;
 
     /// Returns the assignor with its inputs.
-    fn assignor(group: &ModernGroup<Self>, turn: &DecisionContext<'_, '_>) -> Assignor<Self>;
+    fn assignor(group: &ModernGroup<Self>, context: &DecisionContext<'_, '_>) -> Assignor<Self>;
 
     /// Returns the session timeout in milliseconds of a member that uses the classic protocol.
     fn classic_session_ms(_: &MemberMetadata<Self>) -> Option<i32> {
@@ -130,18 +134,18 @@ pub(crate) struct ModernGroup<K: GroupTypeRules> {
     pub(crate) id: Arc<str>,
     pub(crate) epoch: Option<GroupEpoch<K>>,
     target: Option<TargetEpoch>,
-    pub(crate) profiles: BTreeMap<Arc<str>, Arc<MemberMetadata<K>>>,
+    pub(crate) member_metadata: BTreeMap<Arc<str>, Arc<MemberMetadata<K>>>,
     targets: BTreeMap<Arc<str>, TargetAssignment<K>>,
-    currents: BTreeMap<Arc<str>, Arc<CurrentAssignment<K>>>,
+    current_assignments: BTreeMap<Arc<str>, Arc<CurrentAssignment<K>>>,
     pub(crate) type_state: K::State,
     /// Instance id to member id (KIP-345).
-    statics: HashMap<Arc<str>, Arc<str>>,
+    static_members: HashMap<Arc<str>, Arc<str>>,
     /// The members that own each partition, including those that have yet to revoke it.
     holders: HashMap<K::Assignable, SmallVec<[Arc<str>; 1]>>,
     /// Id of the running computation of a target assignment. The next one starts only after its result has
     /// arrived.
-    job: Option<u64>,
-    /// True if the result of `job` is stale and must be discarded.
+    assignment_job: Option<u64>,
+    /// True if the result of `assignment_job` is stale and must be discarded.
     is_job_stale: bool,
     /// Members get no further partitions until this time.
     paused_until: Option<Millis>,
@@ -163,13 +167,13 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             id,
             epoch: None,
             target: None,
-            profiles: BTreeMap::new(),
+            member_metadata: BTreeMap::new(),
             targets: BTreeMap::new(),
-            currents: BTreeMap::new(),
+            current_assignments: BTreeMap::new(),
             type_state: K::State::default(),
-            statics: HashMap::new(),
+            static_members: HashMap::new(),
             holders: HashMap::new(),
-            job: None,
+            assignment_job: None,
             is_job_stale: false,
             paused_until: None,
             topics_version: None,
@@ -177,10 +181,10 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// Applies a record and adds it to the decision.
-    pub(crate) fn put(&mut self, turn: &mut DecisionContext<'_, '_>, record: ModernRecord<K>) {
+    pub(crate) fn put(&mut self, context: &mut DecisionContext<'_, '_>, record: ModernRecord<K>) {
         let former = self.apply(record.clone());
-        turn.will_undo(Undo::Apply(K::record(self.id.clone(), former)));
-        turn.records.push(K::record(self.id.clone(), record));
+        context.register_undo(Undo::Apply(K::record(self.id.clone(), former)));
+        context.records.push(K::record(self.id.clone(), record));
     }
 
     /// Applies a record, in any order. Returns the record with the key's former value.
@@ -190,11 +194,11 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             ModernRecord::TargetEpoch(target) => {
                 ModernRecord::TargetEpoch(mem::replace(&mut self.target, target))
             }
-            ModernRecord::Member(id, profile) => {
-                let former = replace(&mut self.profiles, &id, profile.clone());
-                former.iter().for_each(|former| self.index_profile(&id, former, false));
-                profile.iter().for_each(|profile| self.index_profile(&id, profile, true));
-                let [old, new] = [&former, &profile].map(|it| it.as_ref().map(|it| &it.details));
+            ModernRecord::Member(id, metadata) => {
+                let former = replace(&mut self.member_metadata, &id, metadata.clone());
+                former.iter().for_each(|former| self.index_instance_id(&id, former, false));
+                metadata.iter().for_each(|metadata| self.index_instance_id(&id, metadata, true));
+                let [old, new] = [&former, &metadata].map(|it| it.as_ref().map(|it| &it.details));
                 K::recount(&mut self.type_state, old, new);
                 ModernRecord::Member(id, former)
             }
@@ -202,31 +206,33 @@ impl<K: GroupTypeRules> ModernGroup<K> {
                 ModernRecord::Target(id.clone(), replace(&mut self.targets, &id, target))
             }
             ModernRecord::Current(id, current) => {
-                let former = replace(&mut self.currents, &id, current.clone());
+                let former = replace(&mut self.current_assignments, &id, current.clone());
                 former.iter().for_each(|former| self.index_owners(&id, former, false));
                 current.iter().for_each(|current| self.index_owners(&id, current, true));
                 ModernRecord::Current(id, former)
             }
-            ModernRecord::Specific(own) => ModernRecord::Specific(K::apply(&mut self.type_state, own)),
+            ModernRecord::Specific(specific) => {
+                ModernRecord::Specific(K::apply(&mut self.type_state, specific))
+            }
         }
     }
 
-    /// Adds a static member to the index of instance ids, or removes it if `comes` is false.
-    fn index_profile(&mut self, id: &Arc<str>, profile: &MemberMetadata<K>, comes: bool) {
-        let Some(instance_id) = &profile.instance_id else { return };
-        if comes {
-            self.statics.insert(instance_id.clone(), id.clone());
-        } else if self.statics.get(instance_id) == Some(id) {
-            self.statics.remove(instance_id);
+    /// Adds a static member to the index of instance ids, or removes it if `is_added` is false.
+    fn index_instance_id(&mut self, id: &Arc<str>, metadata: &MemberMetadata<K>, is_added: bool) {
+        let Some(instance_id) = &metadata.instance_id else { return };
+        if is_added {
+            self.static_members.insert(instance_id.clone(), id.clone());
+        } else if self.static_members.get(instance_id) == Some(id) {
+            self.static_members.remove(instance_id);
         }
     }
 
-    /// Adds the member to the owners of its partitions, or removes it if `comes` is false.
-    fn index_owners(&mut self, id: &Arc<str>, current: &CurrentAssignment<K>, comes: bool) {
+    /// Adds the member to the owners of its partitions, or removes it if `is_added` is false.
+    fn index_owners(&mut self, id: &Arc<str>, current: &CurrentAssignment<K>, is_added: bool) {
         for item in current.assigned.keys().chain(current.revoking.keys()) {
             let holders = self.holders.entry(item.clone()).or_default();
             holders.retain(|holder| holder != id);
-            if comes {
+            if is_added {
                 holders.push(id.clone());
             } else if holders.is_empty() {
                 self.holders.remove(item);
@@ -237,7 +243,11 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Returns the ids of all members. All three maps are consulted, because a corrupt log may lack some of a
     /// member's records.
     fn ids(&self) -> BTreeSet<&Arc<str>> {
-        self.profiles.keys().chain(self.targets.keys()).chain(self.currents.keys()).collect_tree()
+        self.member_metadata
+            .keys()
+            .chain(self.targets.keys())
+            .chain(self.current_assignments.keys())
+            .collect_tree()
     }
 
     pub(crate) fn has_records(&self) -> bool {
@@ -256,9 +266,9 @@ impl<K: GroupTypeRules> ModernGroup<K> {
                 .map(|[record, _]| ModernRecord::Specific(record)),
         );
         for id in self.ids() {
-            records.push(ModernRecord::Member(id.clone(), self.profiles.get(id).cloned()));
+            records.push(ModernRecord::Member(id.clone(), self.member_metadata.get(id).cloned()));
             records.push(ModernRecord::Target(id.clone(), self.targets.get(id).cloned()));
-            records.push(ModernRecord::Current(id.clone(), self.currents.get(id).cloned()));
+            records.push(ModernRecord::Current(id.clone(), self.current_assignments.get(id).cloned()));
         }
         records.push(ModernRecord::TargetEpoch(self.target));
         let values = records.into_iter().filter(|record| !record.is_tombstone());
@@ -268,11 +278,13 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Returns the tombstones that delete the group, with that of the group epoch last.
     pub(crate) fn tombstones(&self) -> Vec<Record> {
         let members = self.ids().into_iter().flat_map(Self::member_tombstones);
-        let own = K::specific_records(&self.type_state)
+        let specific = K::specific_records(&self.type_state)
             .into_iter()
             .map(|[_, tombstone]| ModernRecord::Specific(tombstone));
-        let records =
-            members.chain([ModernRecord::TargetEpoch(None)]).chain(own).chain([ModernRecord::Epoch(None)]);
+        let records = members
+            .chain([ModernRecord::TargetEpoch(None)])
+            .chain(specific)
+            .chain([ModernRecord::Epoch(None)]);
         records.map(|record| K::record(self.id.clone(), record)).collect()
     }
 
@@ -286,11 +298,11 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.profiles.len()
+        self.member_metadata.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.profiles.is_empty() && self.targets.is_empty() && self.currents.is_empty()
+        self.member_metadata.is_empty() && self.targets.is_empty() && self.current_assignments.is_empty()
     }
 
     /// Returns the group epoch, which is never lower than the epoch of the target assignment.
@@ -307,7 +319,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     pub(crate) fn current(&self, member_id: &str) -> Arc<CurrentAssignment<K>> {
-        self.currents.get(member_id).cloned().unwrap_or_default()
+        self.current_assignments.get(member_id).cloned().unwrap_or_default()
     }
 
     /// Returns the members other than `member_id` that own the partition or have yet to revoke it.
@@ -331,7 +343,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             GroupState::NotReady
         } else if self.group_epoch() > self.target_epoch() {
             GroupState::Assigning
-        } else if self.currents.values().all(|current| self.is_reconciled(current)) {
+        } else if self.current_assignments.values().all(|current| self.is_reconciled(current)) {
             GroupState::Stable
         } else {
             GroupState::Reconciling
@@ -340,13 +352,13 @@ impl<K: GroupTypeRules> ModernGroup<K> {
 
     /// Returns all members, sorted by id.
     pub(crate) fn members(&self) -> Vec<MemberView<K>> {
-        let view = |(id, profile): (&Arc<str>, &Arc<MemberMetadata<K>>)| MemberView {
+        let view = |(id, metadata): (&Arc<str>, &Arc<MemberMetadata<K>>)| MemberView {
             id: id.clone(),
-            profile: profile.clone(),
+            metadata: metadata.clone(),
             current: self.current(id),
             target: self.targets.get(id).cloned().unwrap_or_default(),
         };
-        self.profiles.iter().map(view).collect()
+        self.member_metadata.iter().map(view).collect()
     }
 
     pub(crate) fn describe(&self) -> DescribedModernGroup<K> {

@@ -148,7 +148,7 @@ impl OffsetTable {
     }
 
     /// Returns the response to [`FetchBackupOffsets`](crate::FetchBackupOffsets).
-    pub(crate) fn positions(&self) -> Vec<FetchedTopic> {
+    pub(crate) fn fetch_for_backup(&self) -> Vec<FetchedTopic> {
         let mut topics = self.fetch_all(false);
         for (name, partition) in self.unstable.keys().filter(|(name, _)| !self.has_topic(name)) {
             let partitions = vec![FetchedPartition::without_offset(*partition, ErrorCode::NONE)];
@@ -198,8 +198,8 @@ fn offset_memory(metadata: &str) -> usize {
 
 /// True if the two ids can refer to the same topic, which excludes the offsets of a deleted topic with the
 /// same name (KIP-516). An id is zero if the request had only the name.
-fn is_of_topic(committed: TopicId, asked: TopicId) -> bool {
-    committed.is_zero() || asked.is_zero() || committed == asked
+fn is_of_topic(committed: TopicId, requested: TopicId) -> bool {
+    committed.is_zero() || requested.is_zero() || committed == requested
 }
 
 /// Limits the total size of a commit's records, each of which repeats the group id.
@@ -214,18 +214,18 @@ pub(crate) fn check_size(commit: &OffsetCommit) -> Result<(), ErrorCode> {
 }
 
 /// Adds the records of a commit. Returns an error code for each partition.
-pub(crate) fn commit(turn: &mut DecisionContext<'_, '_>, commit: &OffsetCommit) -> Vec<Vec<ErrorCode>> {
-    let now = turn.wall_ms();
+pub(crate) fn commit(context: &mut DecisionContext<'_, '_>, commit: &OffsetCommit) -> Vec<Vec<ErrorCode>> {
+    let now = context.wall_ms();
     let expire_timestamp_ms = commit.retention_time_ms.map(|retention| now.saturating_add(retention));
     let mut errors = Vec::with_capacity(commit.topics.len());
     for topic in &commit.topics {
-        errors.push(commit_topic(turn, &commit.group_id, topic, expire_timestamp_ms));
+        errors.push(commit_topic(context, &commit.group_id, topic, expire_timestamp_ms));
     }
     errors
 }
 
 fn commit_topic(
-    turn: &mut DecisionContext<'_, '_>,
+    context: &mut DecisionContext<'_, '_>,
     group: &Arc<str>,
     topic: &CommitTopic,
     expire_timestamp_ms: Option<i64>,
@@ -233,7 +233,7 @@ fn commit_topic(
     let mut errors = Vec::with_capacity(topic.partitions.len());
     for partition in &topic.partitions {
         // The length is counted in UTF-16 code units, like that of a Java string.
-        if partition.metadata.encode_utf16().count() > turn.config.offset_metadata_max_bytes {
+        if partition.metadata.encode_utf16().count() > context.config.offset_metadata_max_bytes {
             errors.push(ErrorCode::OFFSET_METADATA_TOO_LARGE);
             continue;
         }
@@ -241,14 +241,14 @@ fn commit_topic(
             offset: partition.offset,
             leader_epoch: partition.leader_epoch,
             metadata: partition.metadata.clone(),
-            commit_timestamp_ms: turn.wall_ms(),
+            commit_timestamp_ms: context.wall_ms(),
             expire_timestamp_ms,
             is_mirrored: false,
             topic_id: topic.topic_id,
         };
         let group = group.clone();
         let topic = topic.name.clone();
-        turn.records.push(Record::Offset { group, topic, partition: partition.partition, value });
+        context.records.push(Record::Offset { group, topic, partition: partition.partition, value });
         errors.push(ErrorCode::NONE);
     }
     errors

@@ -45,11 +45,11 @@ pub(crate) struct ShareGroupState {
     /// in order.
     job: Option<StateJob>,
     /// Admin requests that wait for the running job to finish.
-    queue: VecDeque<PendingAdminRequest>,
+    admin_requests: VecDeque<PendingAdminRequest>,
     /// Number of jobs that have failed in a row.
     failures: u32,
     /// Joining heartbeats whose responses are delayed until their partitions are ready, by member id.
-    joins: BTreeMap<Arc<str>, RequestToken>,
+    delayed_joins: BTreeMap<Arc<str>, RequestToken>,
     /// Deleted topics that have yet to be removed from `partitions`.
     deleted: Vec<TopicId>,
 }
@@ -63,9 +63,9 @@ impl ShareGroupState {
     }
 
     /// Returns the hash of the topics of all members.
-    fn hash(&self, turn: &mut DecisionContext<'_, '_>) -> i64 {
-        let image = turn.cluster.image.clone();
-        turn.cluster.hash(self.existing_topics(&image).into_iter().map(|topic| &topic.name))
+    fn hash(&self, context: &mut DecisionContext<'_, '_>) -> i64 {
+        let image = context.cluster.image.clone();
+        context.cluster.hash(self.existing_topics(&image).into_iter().map(|topic| &topic.name))
     }
 
     pub(crate) fn state_partitions(&self) -> Arc<StatePartitions> {
@@ -106,8 +106,8 @@ impl GroupTypeRules for Share {
         Command::Share(ShareCommand::Assigned(assigned))
     }
 
-    fn apply(state: &mut ShareGroupState, own: Self::SpecificRecord) -> Self::SpecificRecord {
-        mem::replace(&mut state.partitions, own)
+    fn apply(state: &mut ShareGroupState, partitions_record: Self::SpecificRecord) -> Self::SpecificRecord {
+        mem::replace(&mut state.partitions, partitions_record)
     }
 
     fn specific_records(state: &ShareGroupState) -> Vec<[Self::SpecificRecord; 2]> {
@@ -115,9 +115,9 @@ impl GroupTypeRules for Share {
     }
 
     fn recount(state: &mut ShareGroupState, former: Option<&TopicNames>, new: Option<&TopicNames>) {
-        for (topics, comes) in [(former, false), (new, true)] {
+        for (topics, is_added) in [(former, false), (new, true)] {
             for topic in topics.into_iter().flat_map(|topics| topics.iter()) {
-                adjust_count(&mut state.topics, topic, comes);
+                adjust_count(&mut state.topics, topic, is_added);
             }
         }
     }
@@ -125,16 +125,16 @@ impl GroupTypeRules for Share {
     /// Keeps the job, because its requests may be in flight.
     fn reset_cached_state(_: &mut ShareGroupState) {}
 
-    fn clean_up(group: &mut ShareGroup, turn: &mut DecisionContext<'_, '_>, _: &[Arc<str>]) -> i64 {
-        group.type_state.hash(turn)
+    fn clean_up(group: &mut ShareGroup, context: &mut DecisionContext<'_, '_>, _: &[Arc<str>]) -> i64 {
+        group.type_state.hash(context)
     }
 
-    fn assignor(group: &ShareGroup, turn: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {
-        let image = turn.cluster.image.clone();
+    fn assignor(group: &ShareGroup, context: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {
+        let image = context.cluster.image.clone();
         let state = group.type_state.state_partitions();
         let partitions: usize =
             group.type_state.existing_topics(&image).iter().map(|it| it.partitions.len()).sum();
-        let names: usize = group.profiles.values().map(|it| it.details.len()).sum();
+        let names: usize = group.member_metadata.values().map(|it| it.details.len()).sum();
         modern::Assignor {
             size: partitions + names,
             assign: Box::new(move |members| assignor::assign_members(members, &state, &image)),
@@ -144,10 +144,10 @@ impl GroupTypeRules for Share {
     fn is_subscribed(
         _: &ShareGroupState,
         image: &Image,
-        profile: &MemberMetadata<Self>,
+        metadata: &MemberMetadata<Self>,
         item: &TopicPartitionId,
     ) -> bool {
-        image.topic_by_id(item.topic).is_some_and(|topic| profile.details.contains(&topic.name))
+        image.topic_by_id(item.topic).is_some_and(|topic| metadata.details.contains(&topic.name))
     }
 
     fn must_wait(_: &ShareGroup, _: &str, _: &TopicPartitionId) -> bool {

@@ -45,18 +45,18 @@ impl StreamsGroup {
     }
 
     /// Prepares a group that has just been loaded from the log.
-    pub(crate) fn start_leading(&mut self, turn: &mut DecisionContext<'_, '_>) {
-        self.expel_inconsistent(turn);
+    pub(crate) fn start_leading(&mut self, context: &mut DecisionContext<'_, '_>) {
+        self.expel_inconsistent(context);
         // Members still hold an endpoints epoch from the previous coordinator, and would keep their stale
         // endpoints if ours happened to be equal, so start from a random value.
-        self.type_state.endpoints_epoch = ((turn.ctx.rng)() >> 34) as i32;
+        self.type_state.endpoints_epoch = ((context.ctx.rng)() >> 34) as i32;
     }
 
-    pub(crate) fn on_timer(&mut self, turn: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
-        if let Some((ids, reason)) = self.overdue(turn, timer) {
-            self.remove(turn, &ids, reason);
+    pub(crate) fn on_timer(&mut self, context: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
+        if let Some((ids, reason)) = self.overdue(context, timer) {
+            self.remove(context, &ids, reason);
         } else if *timer == ModernTimer::InitialDelay && self.type_state.configured.is_some() {
-            self.assign(turn);
+            self.assign(context);
         }
     }
 
@@ -166,13 +166,15 @@ impl GroupTypeRules for Streams {
     /// The members of one process share their state on disk, so a process may hold at most one copy of a
     /// task, in any role.
     fn must_wait(group: &StreamsGroup, member_id: &str, task: &Task) -> bool {
-        let process = |id: &str| group.profiles.get(id).map(|profile| &profile.details.process_id);
+        let process = |id: &str| {
+            group.member_metadata.get(id).map(|member_metadata| &member_metadata.details.process_id)
+        };
         // A corrupt log may lack the metadata of a member. Such a member could be in any process.
         let may_share = |other: &Arc<str>| process(other).is_none_or(|it| Some(it) == process(member_id));
-        let is_near = |copy: &Task| group.other_holders(member_id, copy).any(may_share);
+        let is_in_same_process = |copy: &Task| group.other_holders(member_id, copy).any(may_share);
         (task.role == Role::Active && group.other_holders(member_id, task).next().is_some())
-            || is_near(task)
-            || Self::other_roles(task).any(|copy| is_near(&copy))
+            || is_in_same_process(task)
+            || Self::other_roles(task).any(|copy| is_in_same_process(&copy))
     }
 
     fn is_exclusive(task: &Task) -> bool {

@@ -21,7 +21,7 @@ pub(crate) struct GroupsContext {
 
 impl GroupsContext {
     /// Begins a decision.
-    pub(crate) fn turn<'a, 'c>(&'a mut self, ctx: &'a mut Ctx<'c>) -> DecisionContext<'a, 'c> {
+    pub(crate) fn begin_decision<'a, 'c>(&'a mut self, ctx: &'a mut Ctx<'c>) -> DecisionContext<'a, 'c> {
         let Self { config, cluster, timers, log_lines, work } = self;
         DecisionContext {
             config,
@@ -31,7 +31,7 @@ impl GroupsContext {
             work,
             ctx,
             records: vec![],
-            answers: vec![],
+            responses: vec![],
             undo: vec![],
         }
     }
@@ -57,7 +57,7 @@ pub(crate) struct DecisionContext<'a, 'c> {
     pub(crate) work: &'a mut Vec<Work>,
     pub(crate) ctx: &'a mut Ctx<'c>,
     pub(crate) records: Vec<Record>,
-    pub(crate) answers: Vec<(RequestToken, GroupResponse)>,
+    pub(crate) responses: Vec<(RequestToken, GroupResponse)>,
     /// How to undo the changes that were applied before the log accepted their records, each with the index
     /// of its first record in `records`.
     pub(crate) undo: Vec<(usize, Undo)>,
@@ -66,11 +66,11 @@ pub(crate) struct DecisionContext<'a, 'c> {
 impl DecisionContext<'_, '_> {
     /// Ends a decision that has nothing to undo.
     pub(crate) fn finish(self) -> Decision<Record, GroupResponse> {
-        Decision { records: self.records, responses: self.answers }
+        Decision { records: self.records, responses: self.responses }
     }
 
     /// Registers how to undo a change if the log refuses the next record.
-    pub(crate) fn will_undo(&mut self, undo: Undo) {
+    pub(crate) fn register_undo(&mut self, undo: Undo) {
         self.undo.push((self.records.len(), undo));
     }
 
@@ -90,16 +90,16 @@ impl DecisionContext<'_, '_> {
         self.ctx.now.plus(ms.max(0))
     }
 
-    pub(crate) fn answer(&mut self, to: RequestToken, answer: GroupResponse) {
-        self.answers.push((to, answer));
+    pub(crate) fn respond(&mut self, to: RequestToken, response: GroupResponse) {
+        self.responses.push((to, response));
     }
 
     pub(crate) fn refuse_join(&mut self, to: RequestToken, member_id: &Arc<str>, error: ErrorCode) {
-        self.answer(to, GroupResponse::Join(JoinResult::refusal(member_id, error)));
+        self.respond(to, GroupResponse::Join(JoinResult::refusal(member_id, error)));
     }
 
     pub(crate) fn refuse_sync(&mut self, to: RequestToken, error: ErrorCode) {
-        self.answer(to, GroupResponse::Sync(SyncResult::refusal(error)));
+        self.respond(to, GroupResponse::Sync(SyncResult::refusal(error)));
     }
 
     /// Returns a new member id: the client's prefix and a random part that cannot be guessed.

@@ -32,7 +32,7 @@ pub struct AllCoordinators {
     /// The share coordinators.
     pub share_states: Arc<Coordinators<ShareStates>>,
     /// The client of the share coordinators on all brokers.
-    pub state_store: Arc<ShareStateClient>,
+    pub share_state_client: Arc<ShareStateClient>,
 }
 
 impl AllCoordinators {
@@ -48,7 +48,7 @@ impl AllCoordinators {
         let runtime = tokio::runtime::Handle::current();
         let listener = config.listeners.to_brokers.as_str();
         let share_states = start_share_coordinators(config, replicas, clock, random);
-        let state_store = ShareStateClient::new(share_states.clone(), listener, &peers);
+        let share_state_client = ShareStateClient::new(share_states.clone(), listener, &peers);
 
         let commit_timeout = millis(config.offsets.commit_timeout_ms);
         let log = |topic| ReplicasLog::new(replicas.clone(), topic, commit_timeout);
@@ -57,7 +57,7 @@ impl AllCoordinators {
             config.offsets.topic_num_partitions,
             GroupDependencies::new(
                 groups,
-                state_store.clone(),
+                share_state_client.clone(),
                 Arc::new(ClusterBrokers::new(listener, peers.clone())),
             ),
             Arc::new(log(OFFSETS_TOPIC).compressing(codec(config.offsets.topic_compression_codec))),
@@ -70,7 +70,7 @@ impl AllCoordinators {
         let writer = MarkerWriter::new(replicas.clone(), groups.clone());
         let brokers =
             Arc::new(ClusterBrokers::new(listener, peers).with_local_writer(config.node_id, writer));
-        let parts = TransactionDependencies {
+        let dependencies = TransactionDependencies {
             config: TransactionsConfig {
                 max_timeout_ms: config.transactions.max_timeout_ms,
                 abort_interval_ms: config.transactions.abort_interval_ms,
@@ -85,7 +85,7 @@ impl AllCoordinators {
         let transactions = Coordinators::start(
             config.node_id,
             config.transactions.state_log_num_partitions,
-            parts,
+            dependencies,
             Arc::new(log(TRANSACTIONS_TOPIC)),
             clock.clone(),
             random(),
@@ -94,13 +94,13 @@ impl AllCoordinators {
         share_states.set_memory_limit(replicas.state_memory());
         groups.set_memory_limit(replicas.state_memory());
         transactions.set_memory_limit(replicas.state_memory());
-        Self { groups, transactions, producer_ids, share_states, state_store }
+        Self { groups, transactions, producer_ids, share_states, share_state_client }
     }
 
     /// Applies a new metadata image. The replica manager must already have applied the same image.
     pub fn apply_image(&self, image: &Arc<Image>) {
         // Share coordinators come first, because groups send them requests for new partitions.
-        self.state_store.apply_image(image);
+        self.share_state_client.apply_image(image);
         self.groups.apply_image(image);
         self.transactions.apply_image(image);
     }
@@ -120,7 +120,7 @@ fn start_share_coordinators(
     random: NewRandom,
 ) -> Arc<Coordinators<ShareStates>> {
     let share = &config.share_coordinator;
-    let parts = ShareStateDependencies::new(StateConfig {
+    let dependencies = ShareStateDependencies::new(StateConfig {
         updates_per_snapshot: share.updates_per_snapshot,
         cold_snapshot_interval_ms: share.cold_snapshot_interval_ms,
         prune_interval_ms: share.prune_interval_ms,
@@ -130,7 +130,7 @@ fn start_share_coordinators(
     Coordinators::start(
         config.node_id,
         share.topic_num_partitions,
-        parts,
+        dependencies,
         Arc::new(log.compressing(codec(share.topic_compression_codec))),
         clock.clone(),
         random(),

@@ -49,7 +49,7 @@ pub trait Brokers: Send + Sync + 'static {
 /// Sends requests to the inter-broker listeners of brokers.
 pub struct ClusterBrokers {
     /// This broker's id and marker writer, through which local markers bypass the network.
-    own: Option<(NodeId, MarkerWriter)>,
+    local_writer: Option<(NodeId, MarkerWriter)>,
     listener: Arc<str>,
     connections: Connections<NodeId>,
     /// Separate connections for markers. Responses on a connection arrive in order, and a marker's response
@@ -63,18 +63,18 @@ impl ClusterBrokers {
     pub fn new(listener: &str, options: PeerOptions) -> Self {
         let connections = Connections::new(options.clone(), KEPT_BUFFERS);
         let marker_connections = Connections::new(options, KEPT_BUFFERS);
-        Self { own: None, listener: listener.into(), connections, marker_connections }
+        Self { local_writer: None, listener: listener.into(), connections, marker_connections }
     }
 
     /// Makes `writer` write the markers addressed to this broker, `node_id`, instead of sending them over a
     /// connection.
     #[must_use]
     pub fn with_local_writer(self, node_id: NodeId, writer: MarkerWriter) -> Self {
-        Self { own: Some((node_id, writer)), ..self }
+        Self { local_writer: Some((node_id, writer)), ..self }
     }
 
     /// Sends a request in the highest common version from `versions`.
-    fn ask<R>(
+    fn send_request<R>(
         &self,
         connections: &Connections<NodeId>,
         image: &Image,
@@ -107,12 +107,12 @@ impl Brokers for ClusterBrokers {
         broker: NodeId,
         request: WriteTxnMarkersRequest,
     ) -> BoxFuture<'static, Option<WriteTxnMarkersResponse>> {
-        if let Some((node_id, writer)) = &self.own
+        if let Some((node_id, writer)) = &self.local_writer
             && *node_id == broker
         {
             return writer.write(request).map(Some).boxed();
         }
-        self.ask(&self.marker_connections, image, broker, 1..=2, request)
+        self.send_request(&self.marker_connections, image, broker, 1..=2, request)
     }
 
     fn add_partitions(
@@ -121,7 +121,7 @@ impl Brokers for ClusterBrokers {
         broker: NodeId,
         request: AddPartitionsToTxnRequest,
     ) -> BoxFuture<'static, Option<AddPartitionsToTxnResponse>> {
-        self.ask(&self.connections, image, broker, 4..=5, request)
+        self.send_request(&self.connections, image, broker, 4..=5, request)
     }
 
     fn describe_share_groups(
@@ -130,7 +130,7 @@ impl Brokers for ClusterBrokers {
         broker: NodeId,
         request: ShareGroupDescribeRequest,
     ) -> BoxFuture<'static, Option<ShareGroupDescribeResponse>> {
-        self.ask(&self.connections, image, broker, 1..=1, request)
+        self.send_request(&self.connections, image, broker, 1..=1, request)
     }
 }
 

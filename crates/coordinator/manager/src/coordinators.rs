@@ -37,7 +37,7 @@ pub struct Coordinators<C: HostedCoordinator = Groups> {
     pub(crate) node_id: NodeId,
     /// Number of partitions that the topic will be created with.
     initial_partitions: i32,
-    pub(crate) world: Arc<SharedContext<C>>,
+    pub(crate) shared: Arc<SharedContext<C>>,
     shards: RwLock<Shards<C>>,
     /// Held while an image or a change to the shared dependencies is applied, so that all shards see the
     /// changes in the same order.
@@ -67,7 +67,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
     pub fn start(
         node_id: NodeId,
         initial_partitions: i32,
-        parts: C::Dependencies,
+        dependencies: C::Dependencies,
         log: Arc<dyn TopicLog>,
         clock: Arc<dyn Clock>,
         rng: Box<dyn FnMut() -> u64 + Send>,
@@ -75,8 +75,8 @@ impl<C: HostedCoordinator> Coordinators<C> {
     ) -> Arc<Self> {
         let shards = Shards { partitions: initial_partitions, topic: None, led: BTreeMap::new() };
         let alarm = Arc::new(Alarm::default());
-        let world = Arc::new(SharedContext {
-            parts,
+        let shared = Arc::new(SharedContext {
+            dependencies,
             image: ImageCell::default(),
             log,
             clock,
@@ -84,13 +84,13 @@ impl<C: HostedCoordinator> Coordinators<C> {
             runtime: runtime.clone(),
             alarm: alarm.clone(),
             load_times: RecentTimes::default(),
-            counts: C::Metrics::default(),
+            metrics: C::Metrics::default(),
             memory: OnceLock::new(),
         });
         let coordinators = Arc::new(Self {
             node_id,
             initial_partitions,
-            world,
+            shared,
             shards: RwLock::new(shards),
             applying: Mutex::default(),
             closed: AtomicBool::new(false),
@@ -104,14 +104,14 @@ impl<C: HostedCoordinator> Coordinators<C> {
     /// Accounts for the coordinators' state in `memory`, which limits its growth. Call this before the first
     /// image.
     pub(crate) fn set_memory_limit(&self, memory: Arc<ClientStateMemory>) {
-        self.world.memory.get_or_init(|| memory);
+        self.shared.memory.get_or_init(|| memory);
     }
 
     /// Submits a request to the shard that owns `key`, the group id or transactional id. Requests take effect
     /// in the order of the calls.
     #[must_use]
-    pub fn submit<Q: CoreRequest<C>>(&self, key: &str, question: Q) -> PendingResponse<Q::Output> {
-        self.submit_for(None, key, question)
+    pub fn submit<Q: CoreRequest<C>>(&self, key: &str, request: Q) -> PendingResponse<Q::Output> {
+        self.submit_for(None, key, request)
     }
 
     /// Like [`submit`](Self::submit), but fails with `COORDINATOR_LOAD_IN_PROGRESS` if the request of
@@ -121,21 +121,21 @@ impl<C: HostedCoordinator> Coordinators<C> {
         &self,
         client: Option<&StateCreator<'_>>,
         key: &str,
-        question: Q,
+        request: Q,
     ) -> PendingResponse<Q::Output> {
         let shard = {
             let shards = self.shards.read();
             shards.led.get(&partition_for_key(key, shards.partitions)).cloned()
         };
         let Some(shard) = shard else { return PendingResponse::Now(Err(ErrorCode::NOT_COORDINATOR)) };
-        shard.submit_for(client, question)
+        shard.submit_for(client, request)
     }
 
     /// Submits a request to the shard of a partition.
     #[must_use]
-    pub fn submit_to<Q: CoreRequest<C>>(&self, partition: i32, question: Q) -> PendingResponse<Q::Output> {
+    pub fn submit_to<Q: CoreRequest<C>>(&self, partition: i32, request: Q) -> PendingResponse<Q::Output> {
         let shard = self.shards.read().led.get(&partition).cloned();
-        shard.map_or(PendingResponse::Now(Err(ErrorCode::NOT_COORDINATOR)), |shard| shard.submit(question))
+        shard.map_or(PendingResponse::Now(Err(ErrorCode::NOT_COORDINATOR)), |shard| shard.submit(request))
     }
 
     /// Returns the partition of the topic that a key belongs to.
@@ -165,21 +165,21 @@ impl<C: HostedCoordinator> Coordinators<C> {
     /// Returns the recent times for loading a partition.
     #[must_use]
     pub fn load_times(&self) -> &RecentTimes {
-        &self.world.load_times
+        &self.shared.load_times
     }
 
     /// Returns the counters of accepted records.
     #[must_use]
-    pub fn counts(&self) -> &C::Metrics {
-        &self.world.counts
+    pub fn metrics(&self) -> &C::Metrics {
+        &self.shared.metrics
     }
 
     /// Submits a request to all shards.
     pub(crate) fn submit_to_all<Q: CoreRequest<C> + Clone>(
         &self,
-        question: &Q,
+        request: &Q,
     ) -> Vec<PendingResponse<Q::Output>> {
-        self.submit_by_partition(question).into_iter().map(|(_, pending)| pending).collect()
+        self.submit_by_partition(request).into_iter().map(|(_, pending)| pending).collect()
     }
 
     /// Submits a request to all shards, and returns each outcome with its partition. A shard that is blocked
@@ -187,12 +187,12 @@ impl<C: HostedCoordinator> Coordinators<C> {
     #[must_use]
     pub fn submit_by_partition<Q: CoreRequest<C> + Clone>(
         &self,
-        question: &Q,
+        request: &Q,
     ) -> Vec<(i32, PendingResponse<Q::Output>)> {
         let shards = self.shards.read().all();
         let submit = |shard: &Arc<Driver<C>>| match shard.is_stuck(DiskState::Stalled) {
             true => PendingResponse::Now(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
-            false => shard.submit(question.clone()),
+            false => shard.submit(request.clone()),
         };
         shards.iter().map(|shard| (shard.partition, submit(shard))).collect()
     }
@@ -202,17 +202,17 @@ impl<C: HostedCoordinator> Coordinators<C> {
     /// Loads partitions of the topic that this broker now leads, and drops those that it no longer leads.
     pub fn apply_image(&self, image: &Arc<Image>) {
         let _applying = self.applying.lock();
-        let before = self.world.image.get();
-        self.world.image.publish(image.clone());
+        let before = self.shared.image.get();
+        self.shared.image.publish(image.clone());
         self.update_shards(image, C::on_change(&before, image));
     }
 
     /// Changes the shared dependencies, and passes the command that `change` returns to all shards, including
     /// those that are still loading.
-    pub(crate) fn change_parts(&self, change: impl FnOnce(&C::Dependencies) -> Option<C::Command>) {
+    pub(crate) fn change_dependencies(&self, change: impl FnOnce(&C::Dependencies) -> Option<C::Command>) {
         let _applying = self.applying.lock();
-        if let Some(command) = change(&self.world.parts) {
-            self.update_shards(&self.world.image.get(), Some(command));
+        if let Some(command) = change(&self.shared.dependencies) {
+            self.update_shards(&self.shared.image.get(), Some(command));
         }
     }
 
@@ -232,7 +232,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
         let shards = self.shards.read().all();
         for shard in shards.into_iter().filter(|shard| shard.is_stuck(DiskState::Hung)) {
             self.shards.write().led.remove(&shard.partition);
-            self.world.runtime.spawn_blocking(move || shard.close(ErrorCode::NOT_COORDINATOR));
+            self.shared.runtime.spawn_blocking(move || shard.close(ErrorCode::NOT_COORDINATOR));
         }
     }
 
@@ -241,7 +241,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
     fn follow_leadership(&self, image: &Arc<Image>) {
         let topic = image.topic(C::TOPIC);
         let led = image.led_by(C::TOPIC, self.node_id);
-        let mine: BTreeMap<i32, LeaderEpoch> =
+        let leader_epochs: BTreeMap<i32, LeaderEpoch> =
             led.into_iter().map(|(id, epoch)| (id.partition, epoch)).collect();
         let mut shards = self.shards.write();
         shards.partitions = topic.map_or(self.initial_partitions, |topic| topic.partition_count());
@@ -249,7 +249,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
         let id = topic.map(|topic| topic.id);
         let same = std::mem::replace(&mut shards.topic, id) == id;
         shards.led.retain(|index, shard| {
-            let epoch = mine.get(index);
+            let epoch = leader_epochs.get(index);
             let stays =
                 same && epoch.is_some_and(|epoch| shard.with_shard(|shard| shard.continue_in(*epoch)));
             if !stays {
@@ -258,9 +258,9 @@ impl<C: HostedCoordinator> Coordinators<C> {
             stays
         });
         let mut new = Vec::new();
-        for (index, epoch) in mine {
+        for (index, epoch) in leader_epochs {
             shards.led.entry(index).or_insert_with(|| {
-                let shard = Arc::new(Driver::new(index, epoch, self.world.clone()));
+                let shard = Arc::new(Driver::new(index, epoch, self.shared.clone()));
                 new.push(shard.clone());
                 shard
             });
@@ -271,11 +271,11 @@ impl<C: HostedCoordinator> Coordinators<C> {
 
     /// Loads a shard, immediately if its partition is empty and otherwise in a background task.
     fn open(&self, shard: Arc<Driver<C>>, image: &Arc<Image>) {
-        if self.world.log.bounds(shard.partition).is_ok_and(|bounds| bounds.is_empty()) {
-            shard.lead(C::new(&self.world.parts, image));
+        if self.shared.log.bounds(shard.partition).is_ok_and(|bounds| bounds.is_empty()) {
+            shard.lead(C::new(&self.shared.dependencies, image));
             return;
         }
-        spawn_job_on(&self.world.runtime, load_with_retries(shard, image.clone()));
+        spawn_job_on(&self.shared.runtime, load_with_retries(shard, image.clone()));
     }
 
     /// Drops every partition and fails all waiting requests. Later requests get `NOT_COORDINATOR`.
@@ -294,7 +294,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
     }
 
     pub(crate) fn now(&self) -> Millis {
-        self.world.clock.ticks()
+        self.shared.clock.ticks()
     }
 
     /// Returns the earliest deadline of all shards.

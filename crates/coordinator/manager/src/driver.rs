@@ -61,7 +61,7 @@ enum Submitted<A> {
 
 /// The log, clock and other dependencies that all shards of a topic share.
 pub(crate) struct SharedContext<C: HostedCoordinator> {
-    pub(crate) parts: C::Dependencies,
+    pub(crate) dependencies: C::Dependencies,
     /// The newest image. If a record names a topic that is not in this image, the topic was deleted.
     pub(crate) image: ImageCell,
     pub(crate) log: Arc<dyn TopicLog>,
@@ -71,7 +71,7 @@ pub(crate) struct SharedContext<C: HostedCoordinator> {
     pub(crate) alarm: Arc<Alarm>,
     /// Times for loading a partition.
     pub(crate) load_times: RecentTimes,
-    pub(crate) counts: C::Metrics,
+    pub(crate) metrics: C::Metrics,
     /// The memory pool for the state of all shards. If it is unset, the state is neither accounted for nor
     /// limited.
     pub(crate) memory: OnceLock<Arc<ClientStateMemory>>,
@@ -92,7 +92,7 @@ impl<C: HostedCoordinator> SharedContext<C> {
 /// A partition that this broker leads, and the requests that wait for its coordinator.
 pub struct Driver<C: HostedCoordinator> {
     pub(crate) partition: i32,
-    pub(crate) world: Arc<SharedContext<C>>,
+    pub(crate) shared: Arc<SharedContext<C>>,
     state: Mutex<State<C>>,
 }
 
@@ -104,21 +104,24 @@ struct State<C: HostedCoordinator> {
     appends: VecDeque<(u64, Durable)>,
     /// True while a task waits for `appends`.
     is_watched: bool,
-    counted: Option<MemoryAccount>,
+    memory_account: Option<MemoryAccount>,
 }
 
 impl<C: HostedCoordinator> Driver<C> {
-    pub(crate) fn new(partition: i32, epoch: LeaderEpoch, world: Arc<SharedContext<C>>) -> Self {
-        let timeout_ms = i64::try_from(world.log.commit_timeout().as_millis()).unwrap_or(i64::MAX);
+    pub(crate) fn new(partition: i32, epoch: LeaderEpoch, shared: Arc<SharedContext<C>>) -> Self {
+        let timeout_ms = i64::try_from(shared.log.commit_timeout().as_millis()).unwrap_or(i64::MAX);
         let state = State {
             shard: Shard::new(epoch, timeout_ms),
             waiting: HashMap::new(),
             next_token: 0,
             appends: VecDeque::new(),
             is_watched: false,
-            counted: world.memory.get().map(|memory| MemoryAccount::new(memory.holding(C::KIND))),
+            memory_account: shared
+                .memory
+                .get()
+                .map(|memory| MemoryAccount::new(memory.new_reservation(C::KIND))),
         };
-        Self { partition, world, state: Mutex::new(state) }
+        Self { partition, shared, state: Mutex::new(state) }
     }
 
     /// Locks the shard. This can take long, because the lock is held during disk I/O.
@@ -133,7 +136,7 @@ impl<C: HostedCoordinator> Driver<C> {
     }
 
     fn lock_unless(&self, state: DiskState) -> Option<MutexGuard<'_, State<C>>> {
-        blocking::lock_unless(&self.state, || self.world.log.disk_state(self.partition) >= state)
+        blocking::lock_unless(&self.state, || self.shared.log.disk_state(self.partition) >= state)
     }
 
     /// Gives access to the shard, for calls that do not produce a decision.
@@ -150,8 +153,8 @@ impl<C: HostedCoordinator> Driver<C> {
     pub(crate) fn lead(self: &Arc<Self>, core: C) {
         let state = &mut *self.lock();
         // `kept` are the commands that the shard has put off until it leads.
-        if let Some((decision, kept)) = self.world.with_ctx(|ctx| state.shard.lead(ctx, core)) {
-            state.recount(self.world.clock.ticks());
+        if let Some((decision, kept)) = self.shared.with_ctx(|ctx| state.shard.lead(ctx, core)) {
+            state.recount(self.shared.clock.ticks());
             self.carry_out(state, decision, None);
             self.notify_all(state, kept);
         }
@@ -161,7 +164,7 @@ impl<C: HostedCoordinator> Driver<C> {
     pub(crate) fn close(&self, error: ErrorCode) {
         let state = &mut *self.lock();
         state.shard.close(error);
-        state.recount(self.world.clock.ticks());
+        state.recount(self.shared.clock.ticks());
         state.appends.clear();
         for (_, waiting) in state.waiting.drain() {
             // Fails if the client has closed its connection.
@@ -174,11 +177,11 @@ impl<C: HostedCoordinator> Driver<C> {
     pub(crate) fn submit_for<Q: CoreRequest<C>>(
         self: &Arc<Self>,
         client: Option<&StateCreator<'_>>,
-        question: Q,
+        request: Q,
     ) -> PendingResponse<Q::Output> {
-        let typed = |answer: C::Response| Q::answer(answer).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
-        match self.submit_command(client, question.command()) {
-            Ok(Submitted::Answered(answer)) => PendingResponse::Now(typed(answer)),
+        let typed = |response: C::Response| Q::answer(response).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
+        match self.submit_command(client, request.command()) {
+            Ok(Submitted::Answered(response)) => PendingResponse::Now(typed(response)),
             Ok(Submitted::Waiting(receiver)) => PendingResponse::Later(Box::pin(async move {
                 // A dropped sender means that this broker is no longer the coordinator.
                 receiver.await.unwrap_or(Err(ErrorCode::NOT_COORDINATOR)).and_then(typed)
@@ -188,8 +191,8 @@ impl<C: HostedCoordinator> Driver<C> {
     }
 
     /// Submits a request without checking for free memory, as for the broker's own requests.
-    pub(crate) fn submit<Q: CoreRequest<C>>(self: &Arc<Self>, question: Q) -> PendingResponse<Q::Output> {
-        self.submit_for(None, question)
+    pub(crate) fn submit<Q: CoreRequest<C>>(self: &Arc<Self>, request: Q) -> PendingResponse<Q::Output> {
+        self.submit_for(None, request)
     }
 
     /// The part of [`submit_for`](Self::submit_for) that is not generic over the request type.
@@ -201,16 +204,16 @@ impl<C: HostedCoordinator> Driver<C> {
     ) -> Outcome<Submitted<C::Response>> {
         let mut state = self.lock_unless(DiskState::Hung).ok_or(ErrorCode::NOT_COORDINATOR)?;
         if let Some(client) = client {
-            state.reserve(client, &command, self.world.clock.ticks())?;
+            state.reserve(client, &command, self.shared.clock.ticks())?;
         }
         let token = state.new_token();
-        let answer = self.decide(&mut state, token, command)?;
+        let response = self.decide(&mut state, token, command)?;
         // A deposed coordinator must not send a fatal error based on stale state. Only immediate responses
         // need this check, because deferred ones wait for replication, which a deposed leader cannot achieve.
-        if answer.as_ref().is_some_and(C::is_fatal_error) && self.world.log.may_be_deposed() {
+        if response.as_ref().is_some_and(C::is_fatal_error) && self.shared.log.may_be_deposed() {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
-        Ok(answer.map_or_else(|| Submitted::Waiting(state.wait_for(token)), Submitted::Answered))
+        Ok(response.map_or_else(|| Submitted::Waiting(state.wait_for(token)), Submitted::Answered))
     }
 
     /// Decides on a client's command. Returns the response if it can be sent immediately.
@@ -221,23 +224,23 @@ impl<C: HostedCoordinator> Driver<C> {
         command: C::Command,
     ) -> Outcome<Option<C::Response>> {
         blocking::block_in_place_if(state.shard.is_long(&command), || {
-            let decision = self.world.with_ctx(|ctx| state.shard.decide(ctx, token, command))?;
-            let answer = self.carry_out(state, decision, Some(token));
-            Ok(answer.or(self.confirm_leadership(state, Some(token))))
+            let decision = self.shared.with_ctx(|ctx| state.shard.decide(ctx, token, command))?;
+            let response = self.carry_out(state, decision, Some(token));
+            Ok(response.or(self.confirm_leadership(state, Some(token))))
         })
     }
 
     /// Appends a barrier if reads are waiting for leadership to be confirmed. A barrier is a record without
     /// effect, whose replication proves that this broker still leads. Returns the response to the request
-    /// `own` if it is due.
+    /// `caller` if it is due.
     fn confirm_leadership(
         self: &Arc<Self>,
         state: &mut State<C>,
-        own: Option<RequestToken>,
+        caller: Option<RequestToken>,
     ) -> Option<C::Response> {
         let decision =
-            state.shard.poll_barrier(|epoch| self.world.log.commits_alone(self.partition, epoch))?;
-        self.carry_out(state, decision, own)
+            state.shard.poll_barrier(|epoch| self.shared.log.commits_alone(self.partition, epoch))?;
+        self.carry_out(state, decision, caller)
     }
 
     /// Decides on an event that no client waits for.
@@ -248,11 +251,11 @@ impl<C: HostedCoordinator> Driver<C> {
     /// Runs expired timers, and fails requests that have waited too long.
     pub(crate) fn on_deadline(self: &Arc<Self>) {
         let state = &mut *self.lock();
-        let now = self.world.clock.ticks();
+        let now = self.shared.clock.ticks();
         let commands = state.shard.due(now);
         self.notify_all(state, commands);
-        state.send_answers(now, None);
-        if state.next_count().is_some_and(|at| at <= now) {
+        state.send_responses(now, None);
+        if state.next_recount().is_some_and(|at| at <= now) {
             state.recount(now);
             let expiry = state.early_expiry();
             self.notify_all(state, expiry.into_iter().collect());
@@ -263,32 +266,32 @@ impl<C: HostedCoordinator> Driver<C> {
         for command in commands {
             let token = state.new_token();
             blocking::block_in_place_if(state.shard.is_long(&command), || {
-                if let Some(decision) = self.world.with_ctx(|ctx| state.shard.notify(ctx, token, command)) {
+                if let Some(decision) = self.shared.with_ctx(|ctx| state.shard.notify(ctx, token, command)) {
                     self.carry_out(state, decision, None);
                 }
             });
         }
     }
 
-    /// Appends a decision's records and sends the responses that are due. The response to the request `own`
-    /// is returned instead of sent, if it is among them.
+    /// Appends a decision's records and sends the responses that are due. The response to the request
+    /// `caller` is returned instead of sent, if it is among them.
     fn carry_out(
         self: &Arc<Self>,
         state: &mut State<C>,
         decision: DecisionOf<C>,
-        own: Option<RequestToken>,
+        caller: Option<RequestToken>,
     ) -> Option<C::Response> {
         let (result, durable) = self.append(state.shard.epoch(), &decision.records);
         if result.is_ok() {
-            C::count(&self.world.counts, &decision.records, own.is_some());
+            C::count(&self.shared.metrics, &decision.records, caller.is_some());
         }
         // A timer can remove members without writing records, which also changes the memory usage.
-        if let Some(counted) = &mut state.counted
-            && (!decision.records.is_empty() || own.is_none())
+        if let Some(account) = &mut state.memory_account
+            && (!decision.records.is_empty() || caller.is_none())
         {
-            counted.changed(self.world.clock.ticks());
+            account.schedule_recount(self.shared.clock.ticks());
         }
-        self.world.with_ctx(|ctx| state.shard.appended(ctx, decision, result));
+        self.shared.with_ctx(|ctx| state.shard.on_appended(ctx, decision, result));
         for line in state.shard.take_log_lines() {
             tracing::info!("[{}] {line}", C::NAME);
         }
@@ -302,7 +305,7 @@ impl<C: HostedCoordinator> Driver<C> {
                 }
                 state.appends.push_back((position, durable));
                 if !std::mem::replace(&mut state.is_watched, true) {
-                    spawn_job_on(&self.world.runtime, self.clone().watch_appends());
+                    spawn_job_on(&self.shared.runtime, self.clone().watch_appends());
                 }
             }
             // The accepted records are already durable.
@@ -311,15 +314,15 @@ impl<C: HostedCoordinator> Driver<C> {
             None => {}
         }
         self.start_work(state);
-        let answer = state.send_answers(self.world.clock.ticks(), own);
-        self.world.alarm.at(state.deadline());
-        answer
+        let response = state.send_responses(self.shared.clock.ticks(), caller);
+        self.shared.alarm.wake_if_sooner(state.deadline());
+        response
     }
 
     /// Starts the side effects whose records are durable.
     fn start_work(self: &Arc<Self>, state: &mut State<C>) {
         while let Some(work) = state.shard.poll_work() {
-            C::start_work(&self.world.parts, self, work);
+            C::start_work(&self.shared.dependencies, self, work);
         }
     }
 
@@ -330,8 +333,8 @@ impl<C: HostedCoordinator> Driver<C> {
             if durable.await.is_err() {
                 // Fail all waiting requests now. If leadership was lost, the next metadata image closes the
                 // shard. Otherwise the log may recover.
-                self.lock().send_answers(Millis(i64::MAX), None);
-                self.wait_until_settled().await;
+                self.lock().send_responses(Millis(i64::MAX), None);
+                self.wait_until_replicated().await;
             }
             self.commit(position);
             // A long request takes the lock over and over. Each wait for it is short, but the waits add up,
@@ -357,7 +360,7 @@ impl<C: HostedCoordinator> Driver<C> {
         }
         state.shard.commit(position);
         self.start_work(state);
-        state.send_answers(self.world.clock.ticks(), None);
+        state.send_responses(self.shared.clock.ticks(), None);
         self.confirm_leadership(state, None);
     }
 
@@ -371,10 +374,10 @@ impl<C: HostedCoordinator> Driver<C> {
     }
 
     /// Waits until all in-sync replicas have the whole log, or until the shard is closed.
-    async fn wait_until_settled(&self) {
+    async fn wait_until_replicated(&self) {
         while !self.with_shard(|shard| shard.is_closed()) {
             let epoch = self.with_shard(|shard| shard.epoch());
-            let is_settled = match self.world.log.fully_replicated(self.partition, epoch) {
+            let is_settled = match self.shared.log.fully_replicated(self.partition, epoch) {
                 Ok(Some(settled)) => settled.await.is_ok(),
                 settled => settled.is_ok(),
             };
@@ -408,17 +411,17 @@ impl<C: HostedCoordinator> State<C> {
         receiver
     }
 
-    /// Sends all responses that are due, except the one to the request `own`, which is returned.
-    fn send_answers(&mut self, now: Millis, own: Option<RequestToken>) -> Option<C::Response> {
-        let mut to_own = None;
-        while let Some((token, answer)) = self.shard.poll_response(now) {
-            if Some(token) == own {
-                to_own = Some(answer);
+    /// Sends all responses that are due, except the one to the request `caller`, which is returned.
+    fn send_responses(&mut self, now: Millis, caller: Option<RequestToken>) -> Option<C::Response> {
+        let mut caller_response = None;
+        while let Some((token, response)) = self.shard.poll_response(now) {
+            if Some(token) == caller {
+                caller_response = Some(response);
             } else if let Some(waiting) = self.waiting.remove(&token) {
                 // Fails if the client has closed its connection.
-                let _ = waiting.send(Ok(answer));
+                let _ = waiting.send(Ok(response));
             }
         }
-        to_own
+        caller_response
     }
 }

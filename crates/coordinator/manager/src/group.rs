@@ -30,7 +30,7 @@ pub struct GroupDependencies {
     config: Mutex<Arc<GroupsConfig>>,
     /// One permit for each [`Computation`] that may run.
     pub(crate) computations: Semaphore,
-    state_store: Arc<ShareStateClient>,
+    share_state_client: Arc<ShareStateClient>,
     /// Used to query share groups that other brokers coordinate.
     brokers: Arc<dyn Brokers>,
     first_commits: FirstCommits,
@@ -40,10 +40,14 @@ impl GroupDependencies {
     /// Returns the dependencies with the initial configuration, which [`Coordinators::reconfigure`] can
     /// replace.
     #[must_use]
-    pub fn new(config: GroupsConfig, state_store: Arc<ShareStateClient>, brokers: Arc<dyn Brokers>) -> Self {
+    pub fn new(
+        config: GroupsConfig,
+        share_state_client: Arc<ShareStateClient>,
+        brokers: Arc<dyn Brokers>,
+    ) -> Self {
         let config = Mutex::new(Arc::new(config));
         let computations = Semaphore::new(COMPUTATIONS);
-        Self { config, computations, state_store, brokers, first_commits: FirstCommits::default() }
+        Self { config, computations, share_state_client, brokers, first_commits: FirstCommits::default() }
     }
 }
 
@@ -53,22 +57,24 @@ impl HostedCoordinator for Groups {
     type Dependencies = GroupDependencies;
     type Metrics = GroupMetrics;
 
-    fn count(counts: &GroupMetrics, records: &[Record], asked: bool) {
+    fn count(metrics: &GroupMetrics, records: &[Record], is_client_request: bool) {
         for record in records {
             match record {
-                Record::Offset { .. } | Record::TransactionalOffset { .. } => counts.commits.add(1),
-                Record::OffsetTombstone { .. } if asked && !record.is_barrier() => counts.deletions.add(1),
-                Record::Group { value, .. } if !value.members.is_empty() => counts.rebalances.add(1),
-                Record::Consumer(_, ModernRecord::Epoch(Some(_))) => counts.consumer_rebalances.add(1),
-                Record::Streams(_, ModernRecord::Epoch(Some(_))) => counts.streams_rebalances.add(1),
-                Record::Share(_, ModernRecord::Epoch(Some(_))) => counts.share_rebalances.add(1),
+                Record::Offset { .. } | Record::TransactionalOffset { .. } => metrics.commits.add(1),
+                Record::OffsetTombstone { .. } if is_client_request && !record.is_barrier() => {
+                    metrics.deletions.add(1)
+                }
+                Record::Group { value, .. } if !value.members.is_empty() => metrics.rebalances.add(1),
+                Record::Consumer(_, ModernRecord::Epoch(Some(_))) => metrics.consumer_rebalances.add(1),
+                Record::Streams(_, ModernRecord::Epoch(Some(_))) => metrics.streams_rebalances.add(1),
+                Record::Share(_, ModernRecord::Epoch(Some(_))) => metrics.share_rebalances.add(1),
                 _ => {}
             }
         }
     }
 
-    fn new(parts: &GroupDependencies, image: &Arc<Image>) -> Self {
-        let config = parts.config.lock().clone();
+    fn new(dependencies: &GroupDependencies, image: &Arc<Image>) -> Self {
+        let config = dependencies.config.lock().clone();
         Self::new(config, image.clone())
     }
 
@@ -77,7 +83,7 @@ impl HostedCoordinator for Groups {
     }
 
     fn start_work(_: &GroupDependencies, shard: &Arc<Driver<Self>>, work: Work) {
-        let runtime = &shard.world.runtime;
+        let runtime = &shard.shared.runtime;
         match work {
             Work::Compute(work) => spawn_job_on(runtime, compute(shard.clone(), work)),
             Work::State(work) => spawn_job_on(runtime, share::change_state(shard.clone(), work)),
@@ -88,7 +94,7 @@ impl HostedCoordinator for Groups {
 /// Runs a computation on a blocking thread without holding the shard's lock, and then passes the result to
 /// the shard.
 async fn compute(shard: Arc<Driver<Groups>>, work: Computation) {
-    let permit = shard.world.parts.computations.acquire().await;
+    let permit = shard.shared.dependencies.computations.acquire().await;
     let result = spawn_blocking(move || work.run()).await;
     // Release the permit first, because the shard may be blocked by a hung disk, which must not delay the
     // computations of other shards.
@@ -130,8 +136,8 @@ impl Coordinators<Groups> {
     /// Replaces the configuration of all shards, including those that load later. Does nothing if the
     /// configuration is unchanged.
     pub fn reconfigure(&self, config: GroupsConfig) {
-        self.change_parts(|parts| {
-            let mut current = parts.config.lock();
+        self.change_dependencies(|dependencies| {
+            let mut current = dependencies.config.lock();
             if **current == config {
                 return None;
             }

@@ -25,18 +25,19 @@ pub trait HostedCoordinator:
     /// Counters of accepted records, for metrics.
     type Metrics: Default + Send + Sync + 'static;
 
-    /// Counts records that the log has accepted. `asked` is true if a client's request has caused them.
-    fn count(counts: &Self::Metrics, records: &[Self::Record], asked: bool);
+    /// Counts records that the log has accepted. `is_client_request` is true if a client's request has caused
+    /// them.
+    fn count(metrics: &Self::Metrics, records: &[Self::Record], is_client_request: bool);
 
     /// Returns the coordinator of an empty partition.
-    fn new(parts: &Self::Dependencies, image: &Arc<Image>) -> Self;
+    fn new(dependencies: &Self::Dependencies, image: &Arc<Image>) -> Self;
 
     /// Reports the offset of the record that is loaded next. Only a coordinator that prunes its log needs it.
     fn before_load(&mut self, _offset: Offset) {}
 
     /// True if the response is an error that a client does not retry. A coordinator that may have been
     /// deposed withholds such an error, because the client may already have continued at the new coordinator.
-    fn is_fatal_error(_answer: &Self::Response) -> bool {
+    fn is_fatal_error(_response: &Self::Response) -> bool {
         false
     }
 
@@ -45,5 +46,5 @@ pub trait HostedCoordinator:
 
     /// Starts a side effect, such as sending markers, whose records are now durable. Results must be
     /// delivered from another task, because the shard's lock is held during this call.
-    fn start_work(parts: &Self::Dependencies, shard: &Arc<Driver<Self>>, work: Self::Work);
+    fn start_work(dependencies: &Self::Dependencies, shard: &Arc<Driver<Self>>, work: Self::Work);
 }

@@ -19,9 +19,9 @@ const BACKOFF: Backoff = Backoff::from_millis(1_000, 16_000);
 /// metadata that made this broker the leader.
 pub(crate) async fn load_with_retries<C: HostedCoordinator>(driver: Arc<Driver<C>>, image: Arc<Image>) {
     let mut backoff = BACKOFF;
-    let started = driver.world.clock.monotonic();
-    while let Err(error) = load_when_settled(&driver, C::new(&driver.world.parts, &image)).await {
-        if !driver.with_shard(|shard| shard.load_failed()) {
+    let started = driver.shared.clock.monotonic();
+    while let Err(error) = load_when_replicated(&driver, C::new(&driver.shared.dependencies, &image)).await {
+        if !driver.with_shard(|shard| shard.on_load_failed()) {
             return;
         }
         let pause = backoff.next_wait();
@@ -34,22 +34,22 @@ pub(crate) async fn load_with_retries<C: HostedCoordinator>(driver: Arc<Driver<C
         );
         tokio::time::sleep(pause).await;
     }
-    driver.world.load_times.add(driver.world.clock.monotonic().saturating_sub(started));
+    driver.shared.load_times.add(driver.shared.clock.monotonic().saturating_sub(started));
 }
 
 /// Waits until all in-sync replicas have the log's records, then reads the log on a thread that may block.
-async fn load_when_settled<C: HostedCoordinator>(
+async fn load_when_replicated<C: HostedCoordinator>(
     driver: &Arc<Driver<C>>,
     mut core: C,
 ) -> Result<(), ErrorCode> {
     let epoch = driver.with_shard(|shard| shard.epoch());
-    if let Some(settled) = driver.world.log.fully_replicated(driver.partition, epoch)? {
+    if let Some(settled) = driver.shared.log.fully_replicated(driver.partition, epoch)? {
         settled.await?;
     }
     let driver = driver.clone();
     let read = move || {
         let is_closed = || driver.with_shard(|shard| shard.is_closed());
-        let records = load(&*driver.world.log, driver.partition, &mut core, is_closed)?;
+        let records = load(&*driver.shared.log, driver.partition, &mut core, is_closed)?;
         tracing::info!(partition = driver.partition, records, "[{}] loaded {}", C::NAME, C::TOPIC);
         driver.lead(core);
         Ok(())

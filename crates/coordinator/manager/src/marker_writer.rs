@@ -88,12 +88,12 @@ impl MarkerWriter {
 
     /// Starts writing the marker to one partition, through the group coordinator if it belongs to
     /// `__consumer_offsets`.
-    fn write_one(&self, topic: &str, partition: i32, wire: &WritableTxnMarker) -> PendingMarker {
-        let producer = (wire.producer_id.0, wire.producer_epoch);
+    fn write_one(&self, topic: &str, partition: i32, requested: &WritableTxnMarker) -> PendingMarker {
+        let producer = (requested.producer_id.0, requested.producer_epoch);
         let marker = Marker {
-            commit: wire.transaction_result,
-            coordinator_epoch: wire.coordinator_epoch,
-            transaction_version: wire.transaction_version.into(),
+            commit: requested.transaction_result,
+            coordinator_epoch: requested.coordinator_epoch,
+            transaction_version: requested.transaction_version.into(),
         };
         if producer.0 < 0 || producer.1 < 0 {
             return PendingMarker::Here(Err(ErrorCode::UNKNOWN_SERVER_ERROR));

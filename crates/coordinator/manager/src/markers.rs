@@ -31,7 +31,7 @@ pub struct MarkerSender {
 #[derive(Default)]
 struct Inbox {
     arrived: Mutex<Vec<PendingMarkers<Shard>>>,
-    news: Notify,
+    has_arrived: Notify,
 }
 
 /// A broker, the markers that were sent to it, and its response, if any.
@@ -48,7 +48,7 @@ impl MarkerSender {
 
     pub(crate) fn send(&self, shard: Shard, markers: Markers) {
         self.inbox.arrived.lock().push(PendingMarkers::new(shard, markers));
-        self.inbox.news.notify_one();
+        self.inbox.has_arrived.notify_one();
     }
 }
 
@@ -60,7 +60,7 @@ async fn run(inbox: Arc<Inbox>, brokers: Arc<dyn Brokers>, clock: Arc<dyn Clock>
     loop {
         let retry_in = queue.deadline().map(|at| at.since(clock.ticks()).max(0).unsigned_abs());
         let next = tokio::select! {
-            () = inbox.news.notified() => {
+            () = inbox.has_arrived.notified() => {
                 let arrived = std::mem::take(&mut *inbox.arrived.lock());
                 send(&mut queue, clock.ticks(), arrived)
             }
@@ -71,7 +71,7 @@ async fn run(inbox: Arc<Inbox>, brokers: Arc<dyn Brokers>, clock: Arc<dyn Clock>
                         results.get(&(markers.producer.producer_id, &**topic, *partition)).copied()
                     }
                 });
-                queue.answered(clock.ticks(), broker, sent, result)
+                queue.on_response(clock.ticks(), broker, sent, result)
             }
             () = tokio::time::sleep(Duration::from_millis(retry_in.unwrap_or(0))), if retry_in.is_some() => {
                 let due = queue.due(clock.ticks());
@@ -82,7 +82,9 @@ async fn run(inbox: Arc<Inbox>, brokers: Arc<dyn Brokers>, clock: Arc<dyn Clock>
         for (shard, report) in next.reports {
             shard.notify(report);
         }
-        in_flight.extend(next.requests.into_iter().map(|(broker, markers)| ask(&*brokers, broker, markers)));
+        in_flight.extend(
+            next.requests.into_iter().map(|(broker, markers)| send_request(&*brokers, broker, markers)),
+        );
     }
 }
 
@@ -93,21 +95,21 @@ fn send(
     now: Millis,
     mut markers: Vec<PendingMarkers<Shard>>,
 ) -> MarkerActions<Shard> {
-    markers.retain(|one| !one.shard.with_shard(|shard| shard.is_closed()));
-    let image = markers.first().map(|one| one.shard.world.image.get());
+    markers.retain(|pending| !pending.shard.with_shard(|shard| shard.is_closed()));
+    let image = markers.first().map(|pending| pending.shard.shared.image.get());
     queue.send(now, markers, |TopicPartition { topic, partition }| {
         Some(image.as_ref()?.topic(topic)?.partition(*partition)?.leader)
     })
 }
 
 /// Sends one WriteTxnMarkers request. `markers` must not be empty.
-fn ask(
+fn send_request(
     brokers: &dyn Brokers,
     broker: NodeId,
     markers: Vec<PendingMarkers<Shard>>,
 ) -> BoxFuture<'static, MarkerResponse> {
     let request = WriteTxnMarkersRequest::default().with_markers(markers.iter().map(to_wire).collect());
-    let response = brokers.write_markers(&markers[0].shard.world.image.load(), broker, request);
+    let response = brokers.write_markers(&markers[0].shard.shared.image.load(), broker, request);
     async move { (broker, markers, response.await) }.boxed()
 }
 

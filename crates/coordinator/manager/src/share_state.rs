@@ -45,8 +45,8 @@ impl HostedCoordinator for ShareStates {
 
     fn count(_: &ShareStateMetrics, _: &[Record], _: bool) {}
 
-    fn new(parts: &ShareStateDependencies, image: &Arc<Image>) -> Self {
-        Self::new(parts.config, image.clone())
+    fn new(dependencies: &ShareStateDependencies, image: &Arc<Image>) -> Self {
+        Self::new(dependencies.config, image.clone())
     }
 
     fn before_load(&mut self, offset: Offset) {
@@ -58,16 +58,16 @@ impl HostedCoordinator for ShareStates {
     }
 
     fn start_work(_: &ShareStateDependencies, shard: &Arc<Driver<Self>>, work: Prune) {
-        spawn_job_on(&shard.world.runtime, prune(shard.clone(), work.before));
+        spawn_job_on(&shard.shared.runtime, prune(shard.clone(), work.before));
     }
 }
 
 /// Deletes the records of a shard's log before an offset. If that fails, the next pruning deletes them.
 async fn prune(shard: Arc<Driver<ShareStates>>, before: Offset) {
-    let world = shard.world.clone();
-    let _permit = world.parts.pruning.acquire().await;
+    let shared = shard.shared.clone();
+    let _permit = shared.dependencies.pruning.acquire().await;
     let delete = move || {
-        let log = &shard.world.log;
+        let log = &shard.shared.log;
         let partition = shard.partition;
         let is_done = log.bounds(partition).is_ok_and(|bounds| bounds.start >= before);
         if is_done || shard.with_shard(|shard| shard.is_closed()) {
@@ -89,26 +89,26 @@ async fn prune(shard: Arc<Driver<ShareStates>>, before: Offset) {
 impl Coordinators<ShareStates> {
     /// Submits a request to the shard of its share partition, and updates the metrics for writes.
     #[must_use]
-    pub fn ask<Q: ShareStateRequest>(&self, question: Q) -> PendingResponse<Result<Q::Value, ApiError>> {
-        let key = question.key().to_string();
+    pub fn ask<Q: ShareStateRequest>(&self, request: Q) -> PendingResponse<Result<Q::Value, ApiError>> {
+        let key = request.key().to_string();
         if !Q::IS_WRITE {
-            let group = question.key().group.clone();
-            return self.submit_for(Some(&StateCreator::ShareGroup(&group)), &key, question);
+            let group = request.key().group.clone();
+            return self.submit_for(Some(&StateCreator::ShareGroup(&group)), &key, request);
         }
-        let world = self.world.clone();
-        let started = self.world.clock.monotonic();
+        let shared = self.shared.clone();
+        let started = self.shared.clock.monotonic();
         let count = move || {
-            world.counts.writes.add(1);
-            world.counts.write_times.add(world.clock.monotonic().saturating_sub(started));
+            shared.metrics.writes.add(1);
+            shared.metrics.write_times.add(shared.clock.monotonic().saturating_sub(started));
         };
-        match self.submit(&key, question) {
+        match self.submit(&key, request) {
             PendingResponse::Now(Err(error)) => PendingResponse::Now(Err(error)),
-            PendingResponse::Now(answer) => {
+            PendingResponse::Now(outcome) => {
                 count();
-                PendingResponse::Now(answer)
+                PendingResponse::Now(outcome)
             }
-            PendingResponse::Later(answer) => {
-                PendingResponse::Later(answer.inspect(move |_| count()).boxed())
+            PendingResponse::Later(outcome) => {
+                PendingResponse::Later(outcome.inspect(move |_| count()).boxed())
             }
         }
     }

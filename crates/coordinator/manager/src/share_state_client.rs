@@ -94,7 +94,7 @@ impl ShareStateClient {
         state_epoch: i32,
         start: Offset,
     ) -> BoxFuture<'static, Result<(), ApiError>> {
-        self.clone().ask(Initialize { key: key.clone(), state_epoch, start }).boxed()
+        self.clone().send_with_retries(Initialize { key: key.clone(), state_epoch, start }).boxed()
     }
 
     /// Reads the state, and fences the earlier leaders of the partition.
@@ -104,7 +104,7 @@ impl ShareStateClient {
         leader_epoch: LeaderEpoch,
         history: LeaderEpochHistory,
     ) -> BoxFuture<'static, Result<StoredState, ApiError>> {
-        self.clone().ask(Read { key: key.clone(), leader_epoch, history }).boxed()
+        self.clone().send_with_retries(Read { key: key.clone(), leader_epoch, history }).boxed()
     }
 
     /// Merges changes into the state. Completes when they are durable.
@@ -113,37 +113,37 @@ impl ShareStateClient {
         key: &ShareKey,
         write: StateWrite,
     ) -> BoxFuture<'static, Result<(), ApiError>> {
-        self.clone().ask(Write { key: key.clone(), write }).boxed()
+        self.clone().send_with_retries(Write { key: key.clone(), write }).boxed()
     }
 
     /// Reads the state without its batches.
     pub fn summary(self: &Arc<Self>, key: &ShareKey) -> BoxFuture<'static, Result<StateSummary, ApiError>> {
-        self.clone().ask(Summarize { key: key.clone() }).boxed()
+        self.clone().send_with_retries(Summarize { key: key.clone() }).boxed()
     }
 
     /// Deletes the state, if there is one.
     pub fn delete(self: &Arc<Self>, key: &ShareKey) -> BoxFuture<'static, Result<(), ApiError>> {
-        self.clone().ask(Delete { key: key.clone() }).boxed()
+        self.clone().send_with_retries(Delete { key: key.clone() }).boxed()
     }
 
     /// Sends a request to its coordinator, on this broker or another, and retries transient errors until
     /// [`RETRY_TIMEOUT`] has passed.
-    async fn ask<Q: RemoteRequest>(self: Arc<Self>, question: Q) -> Result<Q::Value, ApiError> {
+    async fn send_with_retries<Q: RemoteRequest>(self: Arc<Self>, request: Q) -> Result<Q::Value, ApiError> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut backoff = BACKOFF;
-        let key = question.key().to_string();
-        let image = &self.shards.world.image;
+        let key = request.key().to_string();
+        let image = &self.shards.shared.image;
         loop {
-            let answer = match self.coordinator(&key) {
+            let result = match self.coordinator(&key) {
                 Some(broker) if broker == self.shards.node_id => {
-                    let outcome = self.shards.ask(question.clone()).outcome().await;
+                    let outcome = self.shards.ask(request.clone()).outcome().await;
                     outcome.unwrap_or_else(|code| Err(code.into()))
                 }
                 Some(broker) => {
-                    let answer = Q::outbox(&self.outboxes).send(broker, question.clone());
+                    let result = Q::outbox(&self.outboxes).send(broker, request.clone());
                     // Boxing keeps the future small for local requests.
-                    match select(answer, self.moved_or_late(&key, broker, deadline).boxed()).await {
-                        Either::Left((Ok(answer), _)) => answer,
+                    match select(result, self.moved_or_late(&key, broker, deadline).boxed()).await {
+                        Either::Left((Ok(result), _)) => result,
                         _ => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()),
                     }
                 }
@@ -152,8 +152,8 @@ impl ShareStateClient {
                     Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into())
                 }
             };
-            if !answer.as_ref().is_err_and(|error| should_retry(error.code, question.key(), &image.load())) {
-                return answer;
+            if !result.as_ref().is_err_and(|error| should_retry(error.code, request.key(), &image.load())) {
+                return result;
             }
             self.pause(&mut backoff, deadline).await?;
         }
@@ -181,22 +181,22 @@ impl ShareStateClient {
     }
 
     fn coordinator(&self, key: &str) -> Option<NodeId> {
-        self.shards.leader(&self.shards.world.image.load(), key)
+        self.shards.leader(&self.shards.shared.image.load(), key)
     }
 
     /// Starts to create `__share_group_state`, unless it exists or an attempt is running.
     fn create_missing_topic(self: &Arc<Self>) {
-        let is_missing = self.shards.world.image.load().topic(SHARE_STATE_TOPIC).is_none();
+        let is_missing = self.shards.shared.image.load().topic(SHARE_STATE_TOPIC).is_none();
         let Some(create) = self.create_topic.get() else { return };
         if !is_missing || self.is_creating.swap(true, Ordering::AcqRel) {
             return;
         }
-        let store = self.clone();
+        let client = self.clone();
         let created = create();
-        spawn_job_on(&self.shards.world.runtime, async move {
+        spawn_job_on(&self.shards.shared.runtime, async move {
             created.await;
             sleep(CREATE_PAUSE).await;
-            store.is_creating.store(false, Ordering::Release);
+            client.is_creating.store(false, Ordering::Release);
         });
     }
 }

@@ -180,7 +180,7 @@ impl TopicLog for MemoryLog {
 fn world(log: &Arc<MemoryLog>) -> Arc<SharedContext<Groups>> {
     let mut drawn = 0;
     Arc::new(SharedContext {
-        parts: share_groups::parts(),
+        dependencies: share_groups::parts(),
         image: ottla_metadata::ImageCell::default(),
         log: log.clone(),
         clock: Arc::new(TestClock(tokio::time::Instant::now())),
@@ -191,7 +191,7 @@ fn world(log: &Arc<MemoryLog>) -> Arc<SharedContext<Groups>> {
         runtime: tokio::runtime::Handle::current(),
         alarm: Arc::default(),
         load_times: ottla_metrics::RecentTimes::default(),
-        counts: crate::GroupMetrics::default(),
+        metrics: crate::GroupMetrics::default(),
         memory: Default::default(),
     })
 }

@@ -27,7 +27,7 @@ impl Default for Alarm {
 
 impl Alarm {
     /// Wakes the task if it would sleep past the deadline `at`.
-    pub(crate) fn at(&self, at: Option<Millis>) {
+    pub(crate) fn wake_if_sooner(&self, at: Option<Millis>) {
         if at.is_some_and(|at| at.0 < self.planned.load(Ordering::Acquire)) {
             self.sooner.notify_one();
         }

@@ -51,14 +51,14 @@ impl HostedCoordinator for Transactions {
 
     fn count(_: &(), _: &[Self::Record], _: bool) {}
 
-    fn new(parts: &TransactionDependencies, image: &Arc<Image>) -> Self {
-        Self::new(parts.config, parts.producer_ids.clone(), version(image))
+    fn new(dependencies: &TransactionDependencies, image: &Arc<Image>) -> Self {
+        Self::new(dependencies.config, dependencies.producer_ids.clone(), version(image))
     }
 
-    fn is_fatal_error(answer: &Response) -> bool {
+    fn is_fatal_error(response: &Response) -> bool {
         let is_final =
             |error: &ErrorCode| ![ErrorCode::NONE, ErrorCode::CONCURRENT_TRANSACTIONS].contains(error);
-        match answer {
+        match response {
             Response::Producer(producer) => is_final(&producer.error),
             Response::Partitions(errors) => errors.iter().any(is_final),
             Response::Described(_) | Response::Listed(_) => false,
@@ -69,8 +69,8 @@ impl HostedCoordinator for Transactions {
         (version(before) != version(image)).then(|| Command::SetVersion(version(image)))
     }
 
-    fn start_work(parts: &TransactionDependencies, shard: &Arc<Driver<Self>>, markers: Markers) {
-        parts.markers.send(shard.clone(), markers);
+    fn start_work(dependencies: &TransactionDependencies, shard: &Arc<Driver<Self>>, markers: Markers) {
+        dependencies.markers.send(shard.clone(), markers);
     }
 }
 
@@ -78,9 +78,9 @@ impl Coordinators<Transactions> {
     /// Adds partitions to a transaction, or verifies that they are part of it (KIP-890), at the transaction's
     /// coordinator, which may be on another broker.
     ///
-    /// The leader of the partitions calls this before it appends the first batch of a transaction. `adds` is
-    /// true for clients that do not add partitions themselves: from Produce version 12 and TxnOffsetCommit
-    /// version 5 on.
+    /// The leader of the partitions calls this before it appends the first batch of a transaction.
+    /// `should_add` is true for clients that do not add partitions themselves: from Produce version 12 and
+    /// TxnOffsetCommit version 5 on.
     ///
     /// Returns `NONE` or an error for each partition, in their order. `TRANSACTION_ABORTABLE` means that the
     /// partition is not part of the transaction, so the client must abort.
@@ -91,16 +91,16 @@ impl Coordinators<Transactions> {
         &self,
         producer: Producer,
         partitions: Vec<TopicPartition>,
-        adds: bool,
+        should_add: bool,
     ) -> Vec<ErrorCode> {
-        let wait_ms = self.world.parts.config.next_transaction_wait_ms;
+        let wait_ms = self.shared.dependencies.config.next_transaction_wait_ms;
         let until = Instant::now() + millis(wait_ms);
         let mut backoff =
-            Backoff::from_millis(FIRST_RETRY_MS, self.world.parts.config.retry_backoff_ms.into());
+            Backoff::from_millis(FIRST_RETRY_MS, self.shared.dependencies.config.retry_backoff_ms.into());
         loop {
-            let errors = self.join_now(producer.clone(), partitions.clone(), adds).await;
+            let errors = self.try_add_or_verify(producer.clone(), partitions.clone(), should_add).await;
             let left = until.saturating_duration_since(Instant::now());
-            if !adds || left.is_zero() || !errors.contains(&ErrorCode::CONCURRENT_TRANSACTIONS) {
+            if !should_add || left.is_zero() || !errors.contains(&ErrorCode::CONCURRENT_TRANSACTIONS) {
                 return errors;
             }
             sleep(backoff.next_wait().min(left)).await;
@@ -108,33 +108,36 @@ impl Coordinators<Transactions> {
     }
 
     /// Makes one attempt of [`add_or_verify_partitions`](Self::add_or_verify_partitions).
-    async fn join_now(
+    async fn try_add_or_verify(
         &self,
         producer: Producer,
         partitions: Vec<TopicPartition>,
-        adds: bool,
+        should_add: bool,
     ) -> Vec<ErrorCode> {
-        let image = self.world.image.get();
+        let image = self.shared.image.get();
         let count = partitions.len();
-        let answer = match self.leader(&image, &producer.transactional_id) {
+        let result = match self.leader(&image, &producer.transactional_id) {
             None => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
             Some(leader) if leader == self.node_id => {
                 let id = producer.transactional_id.clone();
-                let pending = if adds {
-                    self.submit(&id, AddPartitions { producer, partitions, client_version: 2, waits: true })
+                let pending = if should_add {
+                    self.submit(
+                        &id,
+                        AddPartitions { producer, partitions, client_version: 2, should_wait: true },
+                    )
                 } else {
                     self.submit(&id, VerifyPartitions { producer, partitions })
                 };
                 pending.outcome().await
             }
             Some(leader) => {
-                let request = to_wire(&producer, &partitions, adds);
-                let response = self.world.parts.brokers.add_partitions(&image, leader, request).await;
+                let request = to_wire(&producer, &partitions, should_add);
+                let response = self.shared.dependencies.brokers.add_partitions(&image, leader, request).await;
                 response
                     .map_or(Err(ErrorCode::NETWORK_EXCEPTION), |response| errors_of(&response, &partitions))
             }
         };
-        let errors = answer.unwrap_or_else(|error| vec![error; count]);
+        let errors = result.unwrap_or_else(|error| vec![error; count]);
         errors.into_iter().map(error_for_producer).collect()
     }
 
@@ -164,22 +167,26 @@ impl Coordinators<Transactions> {
     }
 }
 
-fn to_wire(producer: &Producer, partitions: &[TopicPartition], adds: bool) -> AddPartitionsToTxnRequest {
+fn to_wire(
+    producer: &Producer,
+    partitions: &[TopicPartition],
+    should_add: bool,
+) -> AddPartitionsToTxnRequest {
     let mut topics: Vec<AddPartitionsToTxnTopic> = Vec::new();
-    let mut places = HashMap::new();
+    let mut topic_indexes = HashMap::new();
     for TopicPartition { topic, partition } in partitions {
-        let place = *places.entry(topic).or_insert(topics.len());
-        if place == topics.len() {
+        let index = *topic_indexes.entry(topic).or_insert(topics.len());
+        if index == topics.len() {
             let name = TopicName(StrBytes::from_string(topic.to_string()));
             topics.push(AddPartitionsToTxnTopic::default().with_name(name));
         }
-        topics[place].partitions.push(*partition);
+        topics[index].partitions.push(*partition);
     }
     let transaction = AddPartitionsToTxnTransaction::default()
         .with_transactional_id(TransactionalId(StrBytes::from_string(producer.transactional_id.to_string())))
         .with_producer_id(ProducerId(producer.producer_id))
         .with_producer_epoch(producer.producer_epoch)
-        .with_verify_only(!adds)
+        .with_verify_only(!should_add)
         .with_topics(topics);
     AddPartitionsToTxnRequest::default().with_transactions(vec![transaction])
 }

@@ -127,7 +127,7 @@ impl Core for ShareStates {
 
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Command) -> DecisionOf<Self> {
         let mut records = Vec::new();
-        let answer = match command {
+        let response = match command {
             Command::Initialize(it) => {
                 Response::Done(self.initialize(it, ctx.wall).map(|it| records.extend(it)))
             }
@@ -142,8 +142,8 @@ impl Core for ShareStates {
             Command::SnapshotCold { before } => return self.snapshot_cold(ctx, before),
             Command::Prune => return self.prune(),
         };
-        self.plan_upkeep(ctx.now, &records);
-        Decision::with(records, from, answer)
+        self.schedule_maintenance(ctx.now, &records);
+        Decision::with(records, from, response)
     }
 
     fn accept(&mut self, records: &[Record]) {
@@ -219,7 +219,7 @@ impl Coordinator for ShareStates {
     }
 
     /// Has nothing to undo, because only accepted records change the state.
-    fn refused(
+    fn on_append_refused(
         &mut self,
         ctx: &mut Ctx<'_>,
         decision: DecisionOf<Self>,
@@ -228,12 +228,13 @@ impl Coordinator for ShareStates {
         // The next periodic snapshot of idle (cold) share partitions retries the refused snapshots and
         // tombstones.
         self.timers.start(&self.config, ctx.now, self.next_offset);
-        let answers = decision.responses.into_iter().map(|(to, answer)| (to, Self::failed(answer, error)));
-        Decision { records: Vec::new(), responses: answers.collect() }
+        let responses =
+            decision.responses.into_iter().map(|(to, response)| (to, Self::error_response(response, error)));
+        Decision { records: Vec::new(), responses: responses.collect() }
     }
 
-    fn failed(answer: Response, error: ErrorCode) -> Response {
-        match answer {
+    fn error_response(response: Response, error: ErrorCode) -> Response {
+        match response {
             Response::Done(_) => Response::Done(Err(error.into())),
             Response::State(_) => Response::State(Err(error.into())),
             Response::Summary(_) => Response::Summary(Err(error.into())),

@@ -62,7 +62,7 @@ pub struct AddPartitions {
     pub client_version: i16,
     /// True if the request waits for the end of the previous transaction. If false, the answer is
     /// `CONCURRENT_TRANSACTIONS` at once.
-    pub waits: bool,
+    pub should_wait: bool,
 }
 
 /// Checks that the producer's transaction has these partitions (KIP-890).

@@ -25,7 +25,7 @@ impl Transaction {
     ) -> Result<Option<Self>, ErrorCode> {
         let has_epochs = bumps_epoch(client_version);
         // Without epoch bumps, any request with the current epoch may be a retry.
-        let is_repeated = if !has_epochs {
+        let is_retry = if !has_epochs {
             self.check(producer)?;
             true
         } else if !self.state.is_prepared() {
@@ -40,14 +40,14 @@ impl Transaction {
             State::PrepareCommit | State::PrepareAbort => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
             // With `transaction.version` 2, clients also send an abort when they do not know whether a
             // transaction has begun.
-            _ if has_epochs && !is_repeated && !commit => {
+            _ if has_epochs && !is_retry && !commit => {
                 Ok(Some(self.prepare(false, client_version, next_id()?, wall_ms)))
             }
-            State::CompleteCommit if is_repeated && commit => Ok(confirmation()),
-            State::CompleteAbort if is_repeated && !commit => Ok(confirmation()),
+            State::CompleteCommit if is_retry && commit => Ok(confirmation()),
+            State::CompleteAbort if is_retry && !commit => Ok(confirmation()),
             // The transaction has timed out. Kafka Streams recovers from `PRODUCER_FENCED`, but not from the
             // error that Kafka returns here.
-            State::CompleteAbort if has_epochs && is_repeated => Err(ErrorCode::PRODUCER_FENCED),
+            State::CompleteAbort if has_epochs && is_retry => Err(ErrorCode::PRODUCER_FENCED),
             _ => Err(ErrorCode::INVALID_TXN_STATE),
         }
     }
@@ -64,9 +64,9 @@ impl Transaction {
         let has_next_id = producer.producer_id == self.previous_producer_id
             && producer.producer_epoch == LAST_EPOCH
             && self.producer_epoch == 0;
-        let is_repeated = bumps_epoch(self.client_version) && (has_next_epoch || has_next_id);
+        let is_retry = bumps_epoch(self.client_version) && (has_next_epoch || has_next_id);
         let is_current = match self.state {
-            State::CompleteCommit | State::CompleteAbort => is_same || is_repeated,
+            State::CompleteCommit | State::CompleteAbort => is_same || is_retry,
             _ => is_same,
         };
         if producer.producer_id != self.producer_id && !has_next_id {
@@ -74,7 +74,7 @@ impl Transaction {
         } else if !is_current {
             Err(ErrorCode::PRODUCER_FENCED)
         } else {
-            Ok(is_repeated)
+            Ok(is_retry)
         }
     }
 }

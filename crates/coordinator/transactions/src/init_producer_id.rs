@@ -55,9 +55,9 @@ impl Transaction {
             // The epoch is not the current one, which is only valid if the client is retrying a request whose
             // response was lost.
             Some(epoch) if epoch != current && current != NO_EPOCH => {
-                let is_repeated = epoch == self.last_producer_epoch;
+                let is_retry = epoch == self.last_producer_epoch;
                 let same = ((self.producer_id, current), self.last_producer_epoch);
-                if is_repeated { Ok(same) } else { Err(ErrorCode::PRODUCER_FENCED) }
+                if is_retry { Ok(same) } else { Err(ErrorCode::PRODUCER_FENCED) }
             }
             _ => {
                 let last = if expected.is_some() { current } else { NO_EPOCH };

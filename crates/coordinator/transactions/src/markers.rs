@@ -45,7 +45,7 @@ impl<S: Clone> PendingMarkers<S> {
     }
 
     /// Returns the same transaction, restricted to these partitions.
-    fn part(&self, partitions: Vec<TopicPartition>) -> Self {
+    fn with_partitions(&self, partitions: Vec<TopicPartition>) -> Self {
         let shard = self.shard.clone();
         let markers = Arc::clone(&self.markers);
         Self { shard, markers, partitions, ..*self }
@@ -134,69 +134,69 @@ impl<S: Clone> MarkerQueue<S> {
         unwritten: Vec<PendingMarkers<S>>,
         leader: impl Fn(&TopicPartition) -> Option<NodeId>,
     ) -> MarkerActions<S> {
-        let mut next = MarkerActions::default();
-        for mut one in unwritten {
-            one.since.get_or_insert(now);
+        let mut actions = MarkerActions::default();
+        for mut pending in unwritten {
+            pending.since.get_or_insert(now);
             let mut by_leader: BTreeMap<Option<NodeId>, Vec<TopicPartition>> = BTreeMap::new();
-            for partition in &one.partitions {
+            for partition in &pending.partitions {
                 by_leader.entry(leader(partition)).or_default().push(partition.clone());
             }
             for (leader, partitions) in by_leader {
-                let part = one.part(partitions);
+                let part = pending.with_partitions(partitions);
                 match leader {
-                    None => self.report(part, &mut next),
-                    Some(NO_LEADER) => self.postpone(now, part, |_| MarkerFailure::NoLeader, &mut next),
+                    None => self.report(part, &mut actions),
+                    Some(NO_LEADER) => self.postpone(now, part, |_| MarkerFailure::NoLeader, &mut actions),
                     Some(leader) => match self.busy.get_mut(&leader) {
                         Some(later) => later.push(part),
-                        None => next.requests.entry(leader).or_default().push(part),
+                        None => actions.requests.entry(leader).or_default().push(part),
                     },
                 }
             }
         }
-        self.busy.extend(next.requests.keys().map(|broker| (*broker, Vec::new())));
+        self.busy.extend(actions.requests.keys().map(|broker| (*broker, Vec::new())));
         self.forget_warnings_when_empty();
-        next
+        actions
     }
 
     /// Handles the response of a broker to the markers in `sent`. `result` returns the error code of a
     /// partition, and is `None` if the broker did not respond.
-    pub fn answered(
+    pub fn on_response(
         &mut self,
         now: Millis,
         broker: NodeId,
         sent: Vec<PendingMarkers<S>>,
         result: Option<impl Fn(&Markers, &TopicPartition) -> Option<ErrorCode>>,
     ) -> MarkerActions<S> {
-        let mut next = MarkerActions::default();
+        let mut actions = MarkerActions::default();
         let later = self.busy.remove(&broker).unwrap_or_default();
         let Some(result) = result else {
             // Another broker may lead the partitions by now, so also postpone the markers that were queued
             // for the next request.
-            for one in sent.into_iter().chain(later) {
-                self.postpone(now, one, |_| MarkerFailure::NoAnswer(broker), &mut next);
+            for pending in sent.into_iter().chain(later) {
+                self.postpone(now, pending, |_| MarkerFailure::NoAnswer(broker), &mut actions);
             }
-            return next;
+            return actions;
         };
-        for one in sent {
+        for pending in sent {
             let error = |partition: &TopicPartition| {
-                result(&one.markers, partition).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)
+                result(&pending.markers, partition).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)
             };
             let (written, missing) =
-                one.partitions.iter().cloned().partition(|partition| is_written(error(partition)));
-            self.report(one.part(written), &mut next);
+                pending.partitions.iter().cloned().partition(|partition| is_written(error(partition)));
+            self.report(pending.with_partitions(written), &mut actions);
             let refused = |partition: &TopicPartition| MarkerFailure::Refused(broker, error(partition));
-            self.postpone(now, one.part(missing), refused, &mut next);
+            self.postpone(now, pending.with_partitions(missing), refused, &mut actions);
         }
         if !later.is_empty() {
             self.busy.insert(broker, Vec::new());
-            next.requests.insert(broker, later);
+            actions.requests.insert(broker, later);
         }
         self.forget_warnings_when_empty();
-        next
+        actions
     }
 
     /// Tells the shard that partitions need no marker any more.
-    fn report(&mut self, done: PendingMarkers<S>, next: &mut MarkerActions<S>) {
+    fn report(&mut self, done: PendingMarkers<S>, actions: &mut MarkerActions<S>) {
         if !self.warned.is_empty() {
             done.partitions.iter().for_each(|partition| {
                 self.warned.remove(partition);
@@ -205,33 +205,33 @@ impl<S: Clone> MarkerQueue<S> {
         if !done.partitions.is_empty() {
             let producer = done.markers.producer.clone();
             let partitions = done.partitions;
-            next.reports.push((done.shard, Command::MarkersWritten { producer, partitions }));
+            actions.reports.push((done.shard, Command::MarkersWritten { producer, partitions }));
         }
     }
 
-    /// Schedules a retry with backoff, and warns once per partition if its marker is overdue. `missing`
+    /// Schedules a retry with backoff, and warns once per partition if its marker is overdue. `failure`
     /// returns the reason for the warning.
     fn postpone(
         &mut self,
         now: Millis,
-        mut one: PendingMarkers<S>,
-        missing: impl Fn(&TopicPartition) -> MarkerFailure,
-        next: &mut MarkerActions<S>,
+        mut pending: PendingMarkers<S>,
+        failure: impl Fn(&TopicPartition) -> MarkerFailure,
+        actions: &mut MarkerActions<S>,
     ) {
-        if one.partitions.is_empty() {
+        if pending.partitions.is_empty() {
             return;
         }
-        if one.since.is_some_and(|since| now.since(since) >= WARN_AFTER_MS) {
-            for partition in &one.partitions {
+        if pending.since.is_some_and(|since| now.since(since) >= WARN_AFTER_MS) {
+            for partition in &pending.partitions {
                 if !self.warned.contains(partition) {
                     self.warned.insert(partition.clone());
-                    next.warnings.push(missing(partition).warning(partition));
+                    actions.warnings.push(failure(partition).warning(partition));
                 }
             }
         }
-        let at = now.plus(BACKOFF.wait_ms(one.retries));
-        one.retries = one.retries.saturating_add(1);
-        self.postponed.entry(Millis(at.0 - at.0.rem_euclid(RETRY_MS))).or_default().push(one);
+        let at = now.plus(BACKOFF.wait_ms(pending.retries));
+        pending.retries = pending.retries.saturating_add(1);
+        self.postponed.entry(Millis(at.0 - at.0.rem_euclid(RETRY_MS))).or_default().push(pending);
     }
 
     /// Forgets warnings about partitions whose transactions have moved to another coordinator.
@@ -283,15 +283,15 @@ mod tests {
     }
 
     /// Returns the ids with their partitions for each broker.
-    fn show(next: &MarkerActions<()>) -> String {
-        let one = |it: &PendingMarkers<()>| {
+    fn show(actions: &MarkerActions<()>) -> String {
+        let pending = |it: &PendingMarkers<()>| {
             let indexes: Vec<i32> = it.partitions.iter().map(|it| it.partition).collect();
             format!("{}{indexes:?}", it.markers.producer.transactional_id)
         };
         let request = |(broker, sent): (&NodeId, &Vec<_>)| {
-            format!("{broker}: {}", sent.iter().map(one).collect::<Vec<_>>().join(" "))
+            format!("{broker}: {}", sent.iter().map(pending).collect::<Vec<_>>().join(" "))
         };
-        next.requests.iter().map(request).collect::<Vec<_>>().join("; ")
+        actions.requests.iter().map(request).collect::<Vec<_>>().join("; ")
     }
 
     #[test]
@@ -303,9 +303,13 @@ mod tests {
             assert_eq!(show(&queue.send(Millis(1), vec![markers(id, &[1])], leader)), "");
         }
         let sent = first.requests[&1].clone();
-        let next =
-            queue.answered(Millis(2), 1, sent, Some(|_: &Markers, _: &TopicPartition| Some(ErrorCode::NONE)));
-        assert_eq!((show(&next).as_str(), next.reports.len()), ("1: b[1] c[1]", 1));
+        let actions = queue.on_response(
+            Millis(2),
+            1,
+            sent,
+            Some(|_: &Markers, _: &TopicPartition| Some(ErrorCode::NONE)),
+        );
+        assert_eq!((show(&actions).as_str(), actions.reports.len()), ("1: b[1] c[1]", 1));
     }
 
     #[test]
@@ -313,7 +317,7 @@ mod tests {
         let mut queue = MarkerQueue::default();
         let first = queue.send(Millis(0), vec![markers("a", &[0, 1])], leader);
         let refused = |_: &Markers, _: &TopicPartition| Some(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        queue.answered(Millis(10), 1, first.requests[&1].clone(), Some(refused));
+        queue.on_response(Millis(10), 1, first.requests[&1].clone(), Some(refused));
         for at in [20, 40] {
             queue.send(Millis(at), vec![markers("b", &[0])], leader);
             assert!(queue.due(Millis(at)).is_empty());
@@ -331,8 +335,8 @@ mod tests {
         let mut queue = MarkerQueue::default();
         let first = queue.send(Millis(0), vec![markers("a", &[1])], leader);
         queue.send(Millis(1), vec![markers("b", &[1])], leader);
-        let next = queue.answered(Millis(30_000), 1, first.requests[&1].clone(), SILENT);
-        assert_eq!(show(&next), "", "also not the markers that waited for the broker");
+        let actions = queue.on_response(Millis(30_000), 1, first.requests[&1].clone(), SILENT);
+        assert_eq!(show(&actions), "", "also not the markers that waited for the broker");
         let due = queue.due(queue.deadline().expect("postponed"));
         assert_eq!(show(&queue.send(Millis(30_050), due, |_| Some(3))), "3: a[1] b[1]");
     }
@@ -363,13 +367,13 @@ mod tests {
 
         let refused = |_: &Markers, _: &TopicPartition| Some(ErrorCode::NOT_ENOUGH_REPLICAS);
         let sent = vec![markers("a", &[1]).since(0)];
-        let next = queue.answered(Millis(6_000), 1, sent.clone(), Some(refused));
-        assert!(next.warnings[0].contains("broker 1, has too few in-sync replicas"));
-        assert!(queue.answered(Millis(7_000), 1, sent.clone(), SILENT).warnings.is_empty());
+        let actions = queue.on_response(Millis(6_000), 1, sent.clone(), Some(refused));
+        assert!(actions.warnings[0].contains("broker 1, has too few in-sync replicas"));
+        assert!(queue.on_response(Millis(7_000), 1, sent.clone(), SILENT).warnings.is_empty());
 
         let written = |_: &Markers, _: &TopicPartition| Some(ErrorCode::NONE);
-        queue.answered(Millis(8_000), 1, sent.clone(), Some(written));
-        let again = queue.answered(Millis(9_000), 1, sent, SILENT).warnings;
+        queue.on_response(Millis(8_000), 1, sent.clone(), Some(written));
+        let again = queue.on_response(Millis(9_000), 1, sent, SILENT).warnings;
         assert!(again[0].contains("broker 1, does not answer"), "warns again after a marker was written");
     }
 

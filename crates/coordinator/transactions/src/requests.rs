@@ -43,7 +43,7 @@ impl Transactions {
                 Transaction::new(producer_id).init(init, &self.producer_ids, self.version, ctx.wall.0)
             }),
         };
-        let answer = match &next {
+        let response = match &next {
             Ok(next) if next.state == State::Empty => {
                 let producer = next.producer_id;
                 let epoch = next.producer_epoch;
@@ -57,11 +57,11 @@ impl Transactions {
             Err(error) => ProducerResult::without_id(*error),
         };
         let records = next.map(|next| self.change(ctx, id, next)).unwrap_or_default();
-        Decision::with(records, from, Response::Producer(answer))
+        Decision::with(records, from, Response::Producer(response))
     }
 
-    /// Handles [`AddPartitions`](crate::AddPartitions). If `waits` is true, the response may be deferred
-    /// until the previous transaction is complete.
+    /// Handles [`AddPartitions`](crate::AddPartitions). If `should_wait` is true, the response may be
+    /// deferred until the previous transaction is complete.
     pub(crate) fn add_partitions(
         &mut self,
         ctx: &Ctx<'_>,
@@ -69,13 +69,13 @@ impl Transactions {
         producer: Producer,
         partitions: Vec<TopicPartition>,
         client_version: i16,
-        waits: bool,
+        should_wait: bool,
     ) -> Decided {
         let id = producer.transactional_id.clone();
         let added = self
             .find(&id)
             .and_then(|transaction| transaction.add(&producer, &partitions, client_version, ctx.wall.0));
-        if waits && added == Err(ErrorCode::CONCURRENT_TRANSACTIONS) {
+        if should_wait && added == Err(ErrorCode::CONCURRENT_TRANSACTIONS) {
             // The markers of the previous transaction are usually written soon, so the request waits for
             // them.
             let until = ctx.now.plus(self.config.next_transaction_wait_ms.into());
@@ -84,9 +84,9 @@ impl Transactions {
             self.wake_at(&id, until);
             return Decision::nothing();
         }
-        let answer = answer_to_add(&added, partitions.len());
+        let response = add_partitions_response(&added, partitions.len());
         let records = added.ok().flatten().map(|next| self.change(ctx, &id, next)).unwrap_or_default();
-        Decision::with(records, from, answer)
+        Decision::with(records, from, response)
     }
 
     pub(crate) fn verify_partitions(
@@ -94,12 +94,12 @@ impl Transactions {
         producer: &Producer,
         partitions: &[TopicPartition],
     ) -> Vec<ErrorCode> {
-        let found = self.find(&producer.transactional_id).and_then(|transaction| {
+        let in_transaction = self.find(&producer.transactional_id).and_then(|transaction| {
             transaction.check(producer)?;
             let is_prepared = transaction.state.is_prepared();
             if is_prepared { Err(ErrorCode::CONCURRENT_TRANSACTIONS) } else { Ok(&transaction.partitions) }
         });
-        let verify = |partition: &TopicPartition| match &found {
+        let verify = |partition: &TopicPartition| match &in_transaction {
             Ok(added) if added.contains(partition) => ErrorCode::NONE,
             Ok(_) => ErrorCode::TRANSACTION_ABORTABLE,
             Err(error) => *error,
@@ -120,19 +120,19 @@ impl Transactions {
         let id = &producer.transactional_id;
         let ended = self.find(id).and_then(|transaction| {
             let next = transaction.end(producer, commit, client_version, &self.producer_ids, ctx.wall.0)?;
-            let answer = ProducerResult::of(next.as_ref().unwrap_or(transaction));
-            Ok((next, answer))
+            let response = ProducerResult::of(next.as_ref().unwrap_or(transaction));
+            Ok((next, response))
         });
-        let (next, answer) = ended.unwrap_or_else(|error| (None, ProducerResult::without_id(error)));
-        let answer =
-            if bumps_epoch(client_version) { answer } else { ProducerResult::without_id(answer.error) };
+        let (next, response) = ended.unwrap_or_else(|error| (None, ProducerResult::without_id(error)));
+        let response =
+            if bumps_epoch(client_version) { response } else { ProducerResult::without_id(response.error) };
         let records = next.map(|next| self.change(ctx, id, next)).unwrap_or_default();
-        Decision::with(records, from, Response::Producer(answer))
+        Decision::with(records, from, Response::Producer(response))
     }
 
     /// Records which partitions have their markers. This progress is not written to the log, so the next
     /// coordinator writes all markers again.
-    pub(crate) fn markers_written(
+    pub(crate) fn on_markers_written(
         &mut self,
         ctx: &Ctx<'_>,
         producer: &Producer,
@@ -161,7 +161,7 @@ impl Transactions {
             let WaitingPartitions { producer, partitions, client_version, .. } = waiting;
             let current = next.as_ref().unwrap_or(&completed);
             let added = current.add(&producer, &partitions, client_version, ctx.wall.0);
-            responses.push((waiting.token, answer_to_add(&added, partitions.len())));
+            responses.push((waiting.token, add_partitions_response(&added, partitions.len())));
             next = added.ok().flatten().or(next);
         }
         let mut records = self.change(ctx, id, completed);
@@ -182,13 +182,15 @@ impl Transactions {
             self.wake_at(id, until);
         }
         let concurrent = Err(ErrorCode::CONCURRENT_TRANSACTIONS);
-        late.iter().map(|one| (one.token, answer_to_add(&concurrent, one.partitions.len()))).collect()
+        late.iter()
+            .map(|one| (one.token, add_partitions_response(&concurrent, one.partitions.len())))
+            .collect()
     }
 
     pub(crate) fn on_due(&mut self, ctx: &Ctx<'_>, id: &Arc<str>) -> Decided {
-        let answers = self.stop_waiting(ctx, id);
+        let responses = self.stop_waiting(ctx, id);
         let mut decision = self.abort_or_expire_if_due(ctx, id);
-        decision.responses.extend(answers);
+        decision.responses.extend(responses);
         decision
     }
 
@@ -231,8 +233,8 @@ impl Transactions {
     /// Returns the records of a change. A transaction without partitions needs no markers, so it is complete
     /// at once.
     fn change(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, next: Transaction) -> Vec<Record> {
-        let is_written = next.state.is_prepared() && next.partitions.is_empty();
-        let completed = is_written.then(|| next.complete(ctx.wall.0));
+        let needs_no_markers = next.state.is_prepared() && next.partitions.is_empty();
+        let completed = needs_no_markers.then(|| next.complete(ctx.wall.0));
         let last = completed.as_ref().unwrap_or(&next);
         if self.by_id.get(id).is_none_or(|before| before.state != State::Ongoing) {
             self.start_timeout(ctx, id, last);
@@ -289,7 +291,7 @@ impl Transactions {
 }
 
 /// Returns `NONE` or the error for every partition.
-fn answer_to_add(added: &Result<Option<Transaction>, ErrorCode>, partitions: usize) -> Response {
+fn add_partitions_response(added: &Result<Option<Transaction>, ErrorCode>, partitions: usize) -> Response {
     let error = added.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
     Response::Partitions(vec![error; partitions])
 }

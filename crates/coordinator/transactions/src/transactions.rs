@@ -158,8 +158,8 @@ impl Core for Transactions {
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Command) -> TransactionDecision {
         match command {
             Command::InitProducerId(init) => self.init_producer_id(ctx, from, &init),
-            Command::AddPartitions(AddPartitions { producer, partitions, client_version, waits }) => {
-                self.add_partitions(ctx, from, producer, partitions, client_version, waits)
+            Command::AddPartitions(AddPartitions { producer, partitions, client_version, should_wait }) => {
+                self.add_partitions(ctx, from, producer, partitions, client_version, should_wait)
             }
             Command::VerifyPartitions(VerifyPartitions { producer, partitions }) => {
                 Decision::answer(from, Response::Partitions(self.verify_partitions(&producer, &partitions)))
@@ -168,7 +168,7 @@ impl Core for Transactions {
                 self.end(ctx, from, &producer, commit, client_version)
             }
             Command::MarkersWritten { producer, partitions } => {
-                self.markers_written(ctx, &producer, &partitions)
+                self.on_markers_written(ctx, &producer, &partitions)
             }
             Command::Describe(id) => {
                 Decision::answer(from, Response::Described(self.by_id.get(&id).cloned()))
@@ -282,7 +282,7 @@ impl Coordinator for Transactions {
 
     /// Handles a failed append. The state has not changed yet, so there is nothing to roll back and only the
     /// responses become errors. A timer retries the changes that no client would retry.
-    fn refused(
+    fn on_append_refused(
         &mut self,
         ctx: &mut Ctx<'_>,
         decision: TransactionDecision,
@@ -293,12 +293,12 @@ impl Coordinator for Transactions {
                 record;
             self.wake_at(transactional_id, ctx.now.plus(RETRY_MS));
         }
-        let failed = decision.responses.into_iter().map(|(token, answer)| (token, answer.failed(error)));
+        let failed = decision.responses.into_iter().map(|(token, response)| (token, response.failed(error)));
         Decision { records: Vec::new(), responses: failed.collect() }
     }
 
-    fn failed(answer: Response, error: ErrorCode) -> Response {
-        answer.failed(error)
+    fn error_response(response: Response, error: ErrorCode) -> Response {
+        response.failed(error)
     }
 
     fn take_work(&mut self) -> Vec<Markers> {

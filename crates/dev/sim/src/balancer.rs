@@ -151,7 +151,7 @@ impl Balancer {
             env.send(host.controller_hint, Message::Command { id, command });
         }
         if env.has_bug(InjectedBug::KeepThrottles) {
-            actions.settings.retain(|setting| setting.value.is_some());
+            actions.config_changes.retain(|setting| setting.value.is_some());
         }
         if progress.pause.is_some() || !problems.is_empty() {
             env.trace_line(|| format!("the balancer waits: {:?}, {problems:?}", progress.pause));
@@ -185,7 +185,7 @@ impl Balancer {
     fn give_up(&mut self, env: &mut Env<'_>, phase: &Phase) {
         if matches!(phase, Phase::Sending(_)) {
             env.trace_line(|| "a request of the balancer has failed".into());
-            self.rules.failed();
+            self.rules.on_request_failed();
         }
         self.rest(env);
     }

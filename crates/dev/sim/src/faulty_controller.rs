@@ -91,8 +91,8 @@ impl StateMachine for FaultyController {
         Controller::apply(state, record);
     }
 
-    fn paused(state: &State, soft: &mut SoftState, now: Millis, ms: i64) {
-        Controller::paused(state, soft, now, ms);
+    fn on_paused(state: &State, soft: &mut SoftState, now: Millis, ms: i64) {
+        Controller::on_paused(state, soft, now, ms);
     }
 
     fn deadline(soft: &SoftState) -> Option<Millis> {

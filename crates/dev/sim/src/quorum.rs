@@ -378,7 +378,7 @@ impl Controller {
             }
             Message::Announce(directory) => self.note_alive(from, directory, None),
             Message::SnapshotArrived { name } if self.snapshots.remove(&name).is_some() => {
-                self.core.snapshot_sent(name, true);
+                self.core.report_snapshot(name, true);
             }
             Message::ChangeVoters { id, change } => {
                 let token = RequestToken(env.id());
@@ -433,7 +433,7 @@ impl Controller {
             self.snapshots.iter().filter(|(_, until)| **until <= env.now).map(|(name, _)| *name).collect();
         for name in lost {
             self.snapshots.remove(&name);
-            self.core.snapshot_sent(name, false);
+            self.core.report_snapshot(name, false);
         }
     }
 

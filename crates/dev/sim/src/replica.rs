@@ -270,7 +270,7 @@ impl Replica {
     fn write(&mut self, env: &mut Env<'_>, log: &mut Log, batch: Batch, origin: Origin) {
         self.note_change(env, MirrorEvent::Written { is_marker: batch.info.control });
         let mut effects = Effects::default();
-        self.partition.appended((env.now, env.wall), &batch.info, origin, batch.end(), &mut effects);
+        self.partition.on_appended((env.now, env.wall), &batch.info, origin, batch.end(), &mut effects);
         log.append(batch);
         self.publish(env, log, &effects);
     }
@@ -391,7 +391,13 @@ impl Replica {
             log.append(batch);
             env.note(Observation::Copied { tp: self.tp, base_offset: metadata.base_offset, leader_epoch });
             if !is_removed {
-                self.partition.replicated(env.wall, &metadata, leader_epoch, transaction_end, &mut effects);
+                self.partition.on_replicated(
+                    env.wall,
+                    &metadata,
+                    leader_epoch,
+                    transaction_end,
+                    &mut effects,
+                );
             }
             self.publish(env, log, &effects);
         }

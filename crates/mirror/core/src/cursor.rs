@@ -35,11 +35,15 @@ pub struct SourceLog {
 }
 
 /// Returns the epoch for another OffsetForLeaderEpoch request, if the source has responded to the request for
-/// `asked` with an epoch that the local log lacks. In that case, the logs may diverge before the end of that
-/// epoch (KIP-279).
-pub fn next_epoch_to_ask(local: &MirroredLog, asked: LeaderEpoch, answer: EpochEnd) -> Option<LeaderEpoch> {
-    let ours = local.epochs.end_of(answer.epoch, local.end).epoch;
-    (0..answer.epoch.min(asked)).contains(&ours).then_some(ours)
+/// `requested_epoch` with an epoch that the local log lacks. In that case, the logs may diverge before the
+/// end of that epoch (KIP-279).
+pub fn next_epoch_to_ask(
+    local: &MirroredLog,
+    requested_epoch: LeaderEpoch,
+    source_epoch_end: EpochEnd,
+) -> Option<LeaderEpoch> {
+    let ours = local.epochs.end_of(source_epoch_end.epoch, local.end).epoch;
+    (0..source_epoch_end.epoch.min(requested_epoch)).contains(&ours).then_some(ours)
 }
 
 /// The local metadata and settings that a cursor relies on. If they change, a new cursor is needed.
@@ -81,7 +85,7 @@ pub struct AcceptedBatches {
 /// batches.
 #[derive(Clone, Debug)]
 pub struct Cursor {
-    terms: CursorParams,
+    params: CursorParams,
     /// End of the local log.
     log_end: Offset,
     /// End of the local log at the time when the logs were compared.
@@ -96,7 +100,7 @@ pub struct Cursor {
     /// The divergence to report if that batch turns out to be equal in both logs.
     divergence: Option<MirrorProblem>,
     /// True if the log has nothing to keep, so that it may be reset to start at any offset.
-    may_restart: bool,
+    may_reset: bool,
     /// True if the empty log still lists a leader epoch of this cluster, which only such a reset removes.
     has_own_epoch: bool,
 }
@@ -108,19 +112,19 @@ impl Cursor {
     /// # Errors
     /// The reason why the source's log is not a continuation of the local one.
     pub fn align(
-        terms: CursorParams,
+        params: CursorParams,
         local: &MirroredLog,
         source: &SourceLog,
         batch_at: &BatchAt<'_>,
     ) -> Result<Self, MirrorProblem> {
         if local.needs_epoch {
-            return Err(MirrorProblem::NeedsEpoch(terms.leader_epoch));
+            return Err(MirrorProblem::NeedsEpoch(params.leader_epoch));
         }
         if ![0, source.start, source.end, MAX_OFFSET].is_sorted() {
             return Err(MirrorProblem::Waiting("the source has reported invalid offsets".to_owned()));
         }
-        let fork = fork(local, source)?;
-        check_comparable(&terms, local, source, fork)?;
+        let fork = find_fork(local, source)?;
+        check_comparable(&params, local, source, fork)?;
         let last_epoch = local.last_epoch();
         let divergence =
             (fork < local.end).then_some(MirrorProblem::Diverged { fork, end: local.end, epoch: last_epoch });
@@ -134,7 +138,7 @@ impl Cursor {
         }
         let has_own_epoch = local.start == local.end && (0..last_epoch).contains(&source.epoch_end.epoch);
         Ok(Self {
-            terms,
+            params,
             log_end: local.end,
             first_end: local.end,
             next: local.end.max(source.start),
@@ -143,7 +147,7 @@ impl Cursor {
             source_end: source.end,
             to_compare,
             divergence,
-            may_restart: may_reset_log(&terms, local, source)? || has_own_epoch,
+            may_reset: may_reset_log(&params, local, source)? || has_own_epoch,
             has_own_epoch,
         })
     }
@@ -179,26 +183,29 @@ impl Cursor {
     ) -> AcceptedBatches {
         self.source_end = source_end.clamp(0, MAX_OFFSET);
         progress.last_timestamp = self.last_timestamp;
-        if self.may_restart {
-            progress.blank_at = Some(now);
+        if self.may_reset {
+            progress.found_empty_at = Some(now);
         }
         // The source keeps a tombstone for `tombstone_ms` after it has removed the key's earlier records, so
         // a mirror that was behind for longer may have missed one.
-        let since =
-            progress.complete_at().map(|(_, time)| time).max(progress.blank_at).max(self.terms.complete_at);
-        let is_late = self.terms.tombstone_ms.is_some_and(|ms| since.is_none_or(|at| now.since(at) > ms));
-        let wanted = self.next;
+        let since = progress
+            .complete_at()
+            .map(|(_, time)| time)
+            .max(progress.found_empty_at)
+            .max(self.params.complete_at);
+        let is_late = self.params.tombstone_ms.is_some_and(|ms| since.is_none_or(|at| now.since(at) > ms));
+        let requested_offset = self.next;
         let mut accepted = AcceptedBatches::default();
         accepted.problem = self.read(records, is_late, &mut accepted.batches).err();
         let first = accepted.batches.first().map(|batch| batch.header.base_offset);
         // An empty response below the source's end offset may only mean that its read from remote storage is
         // slow.
-        if self.may_restart && (first.is_some() || wanted == self.source_end) {
-            let start = first.map_or(wanted, |first| first.min(wanted));
+        if self.may_reset && (first.is_some() || requested_offset == self.source_end) {
+            let start = first.map_or(requested_offset, |first| first.min(requested_offset));
             accepted.start =
                 (std::mem::take(&mut self.has_own_epoch) || start != self.log_end).then_some(start);
             self.log_end = start;
-            self.may_restart = first.is_none();
+            self.may_reset = first.is_none();
         }
         if let Some(last) = accepted.batches.last() {
             self.log_end = last.header.next_offset();
@@ -215,7 +222,7 @@ impl Cursor {
             && self.log_end < self.source_end;
         if self.to_compare.is_none() && !may_fail_again {
             progress.last_timestamp = self.last_timestamp;
-            progress.reached(self.log_end, self.source_end.max(self.log_end), now);
+            progress.record_reached(self.log_end, self.source_end.max(self.log_end), now);
         }
     }
 
@@ -241,16 +248,16 @@ impl Cursor {
             {
                 continue;
             }
-            if let Err(reason) = self.check_order(header, self.may_restart && batches.is_empty()) {
+            if let Err(reason) = self.check_order(header, self.may_reset && batches.is_empty()) {
                 // The CRC covers neither offset nor epoch, so the previous batch may be the corrupt one.
                 let suspect = batches.pop().map_or(self.next, |previous| previous.header.base_offset);
                 return Err(MirrorProblem::Corrupt(suspect, reason.to_owned()));
             }
             let has_gap = header.base_offset > self.next || header.records_count <= header.last_offset_delta;
-            if is_late && has_gap && !self.terms.may_skip(self.next + 1) {
+            if is_late && has_gap && !self.params.may_skip(self.next + 1) {
                 return Err(MirrorProblem::Compacted { offset: self.next, source_end: self.source_end });
             }
-            if header.partition_leader_epoch >= self.terms.leader_epoch {
+            if header.partition_leader_epoch >= self.params.leader_epoch {
                 return Err(MirrorProblem::NeedsEpoch(header.partition_leader_epoch));
             }
             self.next = header.next_offset();
@@ -265,12 +272,12 @@ impl Cursor {
     /// and false if compaction has removed it from the source. Fails if they differ, or if the logs diverge
     /// after it.
     fn compare(&mut self, ours: &BatchHeader, theirs: &BatchHeader) -> Result<bool, MirrorProblem> {
-        let is_compacted = self.terms.tombstone_ms.is_some();
-        let place = |it: &BatchHeader| (it.last_offset(), it.partition_leader_epoch);
+        let is_compacted = self.params.tombstone_ms.is_some();
+        let position = |it: &BatchHeader| (it.last_offset(), it.partition_leader_epoch);
         // Compaction removes records or sets a delete horizon. A backup also removes the producer id.
         let shape = |it: &BatchHeader| (it.records_count, it.delete_horizon(), it.has_producer_id());
         let is_rewritten = is_compacted && shape(ours) != shape(theirs);
-        let is_same = place(ours) == place(theirs) && (ours.crc == theirs.crc || is_rewritten);
+        let is_same = position(ours) == position(theirs) && (ours.crc == theirs.crc || is_rewritten);
         let is_removed = is_compacted && theirs.base_offset > ours.last_offset();
         if !is_same && !is_removed {
             return Err(MirrorProblem::Differs(ours.next_offset()));
@@ -305,7 +312,7 @@ impl Cursor {
 }
 
 /// Returns the fork: the offset up to which both logs have the same leader epochs (KIP-279).
-fn fork(local: &MirroredLog, source: &SourceLog) -> Result<Offset, MirrorProblem> {
+fn find_fork(local: &MirroredLog, source: &SourceLog) -> Result<Offset, MirrorProblem> {
     let theirs = source.epoch_end;
     let ours = local.epochs.end_of(theirs.epoch, local.end);
     if ours == EpochEnd::UNKNOWN || theirs.end_offset < 0 {
@@ -325,15 +332,15 @@ fn fork(local: &MirroredLog, source: &SourceLog) -> Result<Offset, MirrorProblem
 /// A log forgets the epochs of its deleted records, so if `fork` is not after the source's log start offset,
 /// the logs may have diverged anywhere before it.
 fn check_comparable(
-    terms: &CursorParams,
+    params: &CursorParams,
     local: &MirroredLog,
     source: &SourceLog,
     fork: Offset,
 ) -> Result<(), MirrorProblem> {
     let epoch = local.last_epoch();
-    let may_be_own = terms.start_epoch.is_some_and(|start| epoch <= start) && local.start < fork;
+    let may_be_own = params.start_epoch.is_some_and(|start| epoch <= start) && local.start < fork;
     let is_hidden = fork.max(source.epoch_end.end_offset) <= source.start;
-    if terms.follows_deletions && may_be_own && is_hidden && !terms.may_skip(local.end) {
+    if params.follows_deletions && may_be_own && is_hidden && !params.may_skip(local.end) {
         return Err(MirrorProblem::Uncompared {
             fork: local.start,
             end: local.end,
@@ -346,17 +353,17 @@ fn check_comparable(
 
 /// True if the local log may be replaced by an empty one that begins at the source's log start offset.
 fn may_reset_log(
-    terms: &CursorParams,
+    params: &CursorParams,
     local: &MirroredLog,
     source: &SourceLog,
 ) -> Result<bool, MirrorProblem> {
     let is_blank = local.start == local.end && local.epochs.latest().is_none();
     if is_blank || source.start <= local.end {
         Ok(is_blank)
-    } else if local.has_open_transactions && !terms.follows_deletions {
+    } else if local.has_open_transactions && !params.follows_deletions {
         Err(MirrorProblem::TransactionMarkerLost(local.end))
-    } else if terms.may_skip(local.end + 1) {
-        Ok(terms.follows_deletions)
+    } else if params.may_skip(local.end + 1) {
+        Ok(params.follows_deletions)
     } else {
         Err(MirrorProblem::Expired { end: local.end, start: source.start })
     }

@@ -27,20 +27,20 @@ pub struct DrainCheck {
 
 impl DrainCheck {
     /// Evaluates the merged responses to `Describe`.
-    pub fn of(topics: &[MirroredTopic], answers: &Status) -> Self {
-        let mut compared = Self::default();
-        for copy in topics.iter().filter(|copy| copy.state == MirrorState::Stopping) {
-            let name = copy.topic.name.to_string();
-            match current_leaders(copy, answers) {
-                Some((leaders, epoch)) if is_shortened(copy, leaders) => {
-                    compared.shortened.push((name, epoch))
+    pub fn of(topics: &[MirroredTopic], responses: &Status) -> Self {
+        let mut check = Self::default();
+        for mirrored in topics.iter().filter(|mirrored| mirrored.state == MirrorState::Stopping) {
+            let name = mirrored.topic.name.to_string();
+            match current_leaders(mirrored, responses) {
+                Some((leaders, epoch)) if is_shortened(mirrored, leaders) => {
+                    check.shortened.push((name, epoch))
                 }
                 // A planned cutover waits until all leaders have reported.
-                None if !copy.drained_ends.is_empty() => {}
-                _ => drop(compared.intact.insert(name)),
+                None if !mirrored.drained_ends.is_empty() => {}
+                _ => drop(check.intact.insert(name)),
             }
         }
-        compared
+        check
     }
 }
 
@@ -50,45 +50,48 @@ pub struct SealedTopics {
     /// The ends of their partitions, for `LowerOffsets`.
     pub ends: Vec<(String, i32, Offset)>,
     /// The topics for `Finish`, each with its first local leader epoch. Only valid after all responses to
-    /// `LowerOffsets` have been passed to [`lowered`](Self::lowered).
+    /// `LowerOffsets` have been passed to [`on_offsets_lowered`](Self::on_offsets_lowered).
     pub ready: Vec<(String, LeaderEpoch)>,
 }
 
 impl SealedTopics {
     /// Evaluates the merged responses to `WriteCutoverMarkers`.
-    pub fn of(topics: &[MirroredTopic], answers: &Status) -> Self {
-        let mut ended = Self::default();
-        for copy in topics.iter().filter(|copy| copy.state == MirrorState::Stopping) {
-            let Some((leaders, epoch)) = current_leaders(copy, answers) else { continue };
-            if leaders.all(|it| it.is_complete) && !is_shortened(copy, leaders) {
-                let name = copy.topic.name.to_string();
-                ended.ends.extend((0..).zip(leaders.ends()).map(|(index, end)| (name.clone(), index, end)));
-                ended.ready.push((name, epoch));
+    pub fn of(topics: &[MirroredTopic], responses: &Status) -> Self {
+        let mut sealed = Self::default();
+        for mirrored in topics.iter().filter(|mirrored| mirrored.state == MirrorState::Stopping) {
+            let Some((leaders, epoch)) = current_leaders(mirrored, responses) else { continue };
+            if leaders.all(|it| it.is_complete) && !is_shortened(mirrored, leaders) {
+                let name = mirrored.topic.name.to_string();
+                sealed.ends.extend((0..).zip(leaders.ends()).map(|(index, end)| (name.clone(), index, end)));
+                sealed.ready.push((name, epoch));
             }
         }
-        ended
+        sealed
     }
 
     /// Evaluates the merged responses to one `LowerOffsets`.
     ///
     /// # Errors
     /// The reason why no topic may become writable yet.
-    pub fn lowered(&mut self, answers: &Status) -> Result<(), String> {
-        if !answers.covers_all_groups() {
+    pub fn on_offsets_lowered(&mut self, responses: &Status) -> Result<(), String> {
+        if !responses.covers_all_groups() {
             return Err("a group coordinator of this cluster is not ready".to_owned());
         }
         // A broker that has not seen the cutover yet may still copy offsets.
         self.ready
-            .retain(|(name, _)| answers.topics.get(name).is_some_and(|it| !it.state().precedes_cutover()));
+            .retain(|(name, _)| responses.topics.get(name).is_some_and(|it| !it.state().precedes_cutover()));
         Ok(())
     }
 }
 
 /// Returns the leaders' reports about a topic and its first local leader epoch, if all leaders have seen its
 /// cutover.
-fn current_leaders<'a>(copy: &MirroredTopic, answers: &'a Status) -> Option<(&'a TopicStatus, LeaderEpoch)> {
-    let leaders = answers.topics.get(&*copy.topic.name)?;
-    copy.own_epoch.filter(|epoch| are_current(leaders, *epoch)).map(|epoch| (leaders, epoch))
+fn current_leaders<'a>(
+    mirrored: &MirroredTopic,
+    responses: &'a Status,
+) -> Option<(&'a TopicStatus, LeaderEpoch)> {
+    let leaders = responses.topics.get(&*mirrored.topic.name)?;
+    mirrored.own_epoch.filter(|epoch| are_current(leaders, *epoch)).map(|epoch| (leaders, epoch))
 }
 
 fn are_current(leaders: &TopicStatus, own_epoch: LeaderEpoch) -> bool {
@@ -97,8 +100,8 @@ fn are_current(leaders: &TopicStatus, own_epoch: LeaderEpoch) -> bool {
     leaders.state() == MirrorState::Stopping && leaders.lowest(|it| Some(it.leader_epoch)) >= Some(own_epoch)
 }
 
-fn is_shortened(copy: &MirroredTopic, leaders: &TopicStatus) -> bool {
-    leaders.ends().into_iter().zip(&copy.drained_ends).any(|(end, drained)| end < *drained)
+fn is_shortened(mirrored: &MirroredTopic, leaders: &TopicStatus) -> bool {
+    leaders.ends().into_iter().zip(&mirrored.drained_ends).any(|(end, drained)| end < *drained)
 }
 
 #[cfg(test)]

@@ -31,10 +31,10 @@ impl SourceLeaders {
     ///
     /// # Errors
     /// The reason why the cutover must wait.
-    pub fn confirm(&self, answer: &Self) -> Result<(), String> {
+    pub fn confirm(&self, other: &Self) -> Result<(), String> {
         let text = "the source's brokers disagree about its brokers or leaders. If this persists, stop the \
                     broker that is isolated from its controller";
-        if self == answer { Ok(()) } else { Err(text.to_owned()) }
+        if self == other { Ok(()) } else { Err(text.to_owned()) }
     }
 }
 
@@ -115,8 +115,8 @@ impl Drain {
     pub fn evaluate(&mut self, round: &DrainRound, began: Millis, ended: Millis) -> Result<(), String> {
         let before = self.quiet.take();
         round.check()?;
-        let copies = round.logs.partitions().filter(|(_, state, ..)| state.follows_source());
-        let ends: Vec<Offset> = copies.filter_map(|(.., partition)| Some(partition?.offset)).collect();
+        let mirrored = round.logs.partitions().filter(|(_, state, ..)| state.follows_source());
+        let ends: Vec<Offset> = mirrored.filter_map(|(.., partition)| Some(partition?.offset)).collect();
         let groups = round.offsets.groups.clone();
         let since = before.filter(|it| it.0 == ends && it.1 == groups).map_or(ended, |it| it.2);
         self.quiet = Some((ends, groups, since));

@@ -26,7 +26,7 @@ pub struct Progress {
     /// Timestamp of the last copied batch.
     pub(crate) last_timestamp: Option<Millis>,
     /// Time at which this leader last found the log without any batch.
-    pub(crate) blank_at: Option<Millis>,
+    pub(crate) found_empty_at: Option<Millis>,
 }
 
 impl Default for Progress {
@@ -40,14 +40,14 @@ impl Default for Progress {
             goal: None,
             reached: None,
             last_timestamp: None,
-            blank_at: None,
+            found_empty_at: None,
         }
     }
 }
 
 impl Progress {
     /// Records why mirroring has stalled. Returns the previous problem.
-    pub fn stalled(&mut self, problem: MirrorProblem) -> Option<MirrorProblem> {
+    pub fn record_problem(&mut self, problem: MirrorProblem) -> Option<MirrorProblem> {
         self.fork = problem.fork().or(self.fork);
         self.is_outdated |= matches!(problem, MirrorProblem::Waiting(_));
         self.problem.replace(problem)
@@ -60,7 +60,7 @@ impl Progress {
     }
 
     /// Records that the local log equals the source's up to `end`.
-    pub(crate) fn reached(&mut self, end: Offset, source_end: Offset, now: Millis) {
+    pub(crate) fn record_reached(&mut self, end: Offset, source_end: Offset, now: Millis) {
         self.problem = None;
         self.fork = None;
         self.record_source_end(source_end, now);
@@ -115,16 +115,16 @@ mod tests {
     #[test]
     fn counts_from_the_last_reached_end_when_always_behind() {
         let mut progress = Progress::default();
-        progress.reached(5, 10, Millis(1000));
+        progress.record_reached(5, 10, Millis(1000));
         assert_eq!(lag(&progress, 5, 1000), (Some(5), None));
-        progress.reached(12, 20, Millis(2000));
+        progress.record_reached(12, 20, Millis(2000));
         assert_eq!(lag(&progress, 12, 2500), (Some(8), Some(1500)));
     }
 
     #[test]
     fn knows_no_lag_when_the_source_is_silent() {
         let mut progress = Progress::default();
-        progress.reached(10, 10, Millis(0));
+        progress.record_reached(10, 10, Millis(0));
         assert_eq!(lag(&progress, 10, FRESH_MS), (Some(0), Some(0)));
         assert_eq!(lag(&progress, 10, FRESH_MS + 1), (None, None));
     }

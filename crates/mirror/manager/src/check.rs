@@ -16,36 +16,38 @@ use crate::{
 const MAX_TRIED: usize = 200;
 
 /// Returns the source's cluster id, the selected topics, and a note for each obstacle.
-pub(crate) async fn check(name: &str, values: &Values, parts: &MirrorContext) -> Result<Status, String> {
-    let source = Source::open(name, values, parts)?;
-    let view = source.view(None).await?;
-    let mut status = Status { cluster_id: view.cluster_id.clone(), ..Status::default() };
+pub(crate) async fn check(name: &str, values: &Values, context: &MirrorContext) -> Result<Status, String> {
+    let source = Source::open(name, values, context)?;
+    let source_metadata = source.verified_metadata(None).await?;
+    let mut status = Status { cluster_id: source_metadata.cluster_id.clone(), ..Status::default() };
     // Many Docker Compose files use the same cluster id, so an equal id alone does not prove that the source
     // is this cluster.
-    let image = parts.image.get();
+    let image = context.image.get();
     let is_own = |address| {
         image.brokers.values().flat_map(|it| &it.listeners).any(|it| (it.host.clone(), it.port) == address)
     };
-    if *view.cluster_id == *parts.cluster_id && view.brokers.iter().any(|it| is_own(it.address.clone())) {
+    if *source_metadata.cluster_id == *context.cluster_id
+        && source_metadata.brokers.iter().any(|it| is_own(it.address.clone()))
+    {
         return Err("bootstrap.servers points to this cluster itself. Set it to the source".to_owned());
     }
-    for listed in join_all(view.brokers.iter().map(|broker| source.groups(broker.id))).await {
+    for listed in join_all(source_metadata.brokers.iter().map(|broker| source.groups(broker.id))).await {
         listed?;
     }
-    let names = view.topics.keys().map(String::as_str);
+    let names = source_metadata.topics.keys().map(String::as_str);
     let names: Vec<&str> = names.filter(|name| source.settings.selects_topic(name)).collect();
     for (name, configs) in names.iter().zip(source.configs(&names).await?) {
         status.notes.extend(configs.err().map(|text| Note::of_topic(name, &text)));
-        let partitions = vec![None; view.topics[*name].leaders.len()];
+        let partitions = vec![None; source_metadata.topics[*name].leaders.len()];
         status.topics.insert((*name).to_owned(), TopicStatus { partitions, ..TopicStatus::default() });
     }
     for names in names.chunks(MAX_TRIED) {
-        status.notes.extend(unreadable(&view, names).await?);
+        status.notes.extend(unreadable(&source_metadata, names).await?);
     }
     match source.acls().await {
         Ok(acls) => status
             .notes
-            .extend(acls.and_then(|acls| parts.check_authorizer(acls.len()).err()).map(Note::error)),
+            .extend(acls.and_then(|acls| context.check_authorizer(acls.len()).err()).map(Note::error)),
         Err(text) => drop(status.notes.insert(Note::error(text))),
     }
     Ok(status)
@@ -53,10 +55,10 @@ pub(crate) async fn check(name: &str, values: &Values, parts: &MirrorContext) ->
 
 /// Returns a note for each topic that the user may not read. Any broker checks the permission, even if it has
 /// no replica of the topic.
-async fn unreadable(view: &SourceMetadata, names: &[&str]) -> Result<Vec<Note>, String> {
-    let broker = view.brokers.first().ok_or("the source reports no running broker")?;
-    let beyond = names.iter().map(|name| Position::new(TopicPartition::new(*name, 0), i64::MAX)).collect();
-    let fetched = view.source.client.fetch(broker.id, beyond, FetchOptions::default()).await;
+async fn unreadable(source_metadata: &SourceMetadata, names: &[&str]) -> Result<Vec<Note>, String> {
+    let broker = source_metadata.brokers.first().ok_or("the source reports no running broker")?;
+    let past_end = names.iter().map(|name| Position::new(TopicPartition::new(*name, 0), i64::MAX)).collect();
+    let fetched = source_metadata.source.client.fetch(broker.id, past_end, FetchOptions::default()).await;
     let fetched = fetched.map_err(|error| format!("cannot fetch from the source: {error}"))?;
     let denied = fetched
         .iter()

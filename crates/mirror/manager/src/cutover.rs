@@ -47,7 +47,7 @@ impl MirrorLink {
     /// Repeats the steps while any topic is stopping, and otherwise waits for a change of the configs, which
     /// store the topics' states. Only the coordinating broker performs the steps.
     pub(crate) async fn finish_cutovers(self: Arc<Self>) {
-        let mut images = self.parts.image.watch();
+        let mut images = self.context.image.watch();
         loop {
             let configs = images.get().configs.clone();
             let mut pause = RETRY;
@@ -92,14 +92,16 @@ impl MirrorLink {
         }
         let others =
             self.merge_other_brokers(self.empty_report(), Action::WriteCutoverMarkers(intact.clone()));
-        let (own, mut answers) = tokio::join!(self.end_copies(&intact), others);
-        answers.merge(own);
-        let mut ended = SealedTopics::of(topics, &answers);
-        for ends in std::mem::take(&mut ended.ends).chunks(MAX_PARTITIONS) {
+        let (own, mut responses) = tokio::join!(self.write_cutover_markers(&intact), others);
+        responses.merge(own);
+        let mut sealed = SealedTopics::of(topics, &responses);
+        for ends in std::mem::take(&mut sealed.ends).chunks(MAX_PARTITIONS) {
             let own = self.lower_offsets(ends).await;
-            ended.lowered(&self.merge_other_brokers(own, Action::LowerOffsets(ends.to_vec())).await)?;
+            sealed.on_offsets_lowered(
+                &self.merge_other_brokers(own, Action::LowerOffsets(ends.to_vec())).await,
+            )?;
         }
-        for topics in ended.ready.chunks(MAX_PARTITIONS) {
+        for topics in sealed.ready.chunks(MAX_PARTITIONS) {
             self.alter(MirrorChange::Finish(topics.to_vec())).await?;
             info!(
                 "The mirror {} has made topics writable: {}, such as {}",
@@ -108,15 +110,15 @@ impl MirrorLink {
                 topics[0].0
             );
         }
-        answers.notes.pop_first().map_or(Ok(()), |note| Err(note.text))
+        responses.notes.pop_first().map_or(Ok(()), |note| Err(note.text))
     }
 
     /// Writes the cutover markers to the partitions of these stopping topics that this broker leads.
-    pub(crate) async fn end_copies(&self, names: &BTreeSet<String>) -> Status {
-        let old_ids = stored::old_producer_ids(&self.parts.image.get());
+    pub(crate) async fn write_cutover_markers(&self, names: &BTreeSet<String>) -> Status {
+        let old_ids = stored::old_producer_ids(&self.context.image.get());
         let mut topics = self.topics();
         topics.retain(|topic| topic.state == MirrorState::Stopping && names.contains(&*topic.topic.name));
-        let end_copy = |topic: &MirroredTopic, led: Arc<LedPartition>| {
+        let write_markers = |topic: &MirroredTopic, led: Arc<LedPartition>| {
             let name = led.replica.name();
             let view =
                 Some(led.replica.view()).filter(|it| !topic.lacks_drained(name.partition, it.log_end))?;
@@ -133,25 +135,25 @@ impl MirrorLink {
         let pending_acks = block_in_place(|| {
             topics
                 .iter()
-                .flat_map(|topic| self.led_in(topic).into_iter().filter_map(|led| end_copy(topic, led)))
+                .flat_map(|topic| self.led_in(topic).into_iter().filter_map(|led| write_markers(topic, led)))
                 .collect()
         });
         self.await_durable(pending_acks).await
     }
 
     /// Compares the partitions that this broker leads with the source's current end offsets.
-    pub(crate) async fn measure(&self) -> Result<Status, String> {
-        let view = self.refresh().await?;
-        let ends = self.source_ends(&view, |_| true).await;
+    pub(crate) async fn compare_end_offsets(&self) -> Result<Status, String> {
+        let source_metadata = self.refresh().await?;
+        let ends = self.source_ends(&source_metadata, |_| true).await;
         let topics = ends.iter().map(|(led, _)| led.replica.name().topic.clone()).collect();
-        let doubt = Box::pin(view.confirm(&topics)).await.err();
+        let disagreement = Box::pin(source_metadata.confirm(&topics)).await.err();
         let pending_acks = ends.into_iter().filter_map(|(led, end)| {
-            let local = Some(led.replica.view()).filter(|it| it.leads_copy && it.log_end == end)?;
+            let local = Some(led.replica.view()).filter(|it| it.leads_mirror && it.log_end == end)?;
             Some((led.replica.name().clone(), led.replica.make_mirrored_log_durable(local.leader_epoch)?))
         });
         let pending_acks = pending_acks.collect();
         let mut report = self.await_durable(pending_acks).await;
-        report.notes.extend(doubt.map(Note::error));
+        report.notes.extend(disagreement.map(Note::error));
         Ok(report)
     }
 
@@ -174,14 +176,16 @@ impl MirrorLink {
     /// progress.
     pub(crate) async fn source_ends(
         &self,
-        view: &SourceMetadata,
+        source_metadata: &SourceMetadata,
         is_wanted: fn(MirrorState) -> bool,
     ) -> Vec<(Arc<LedPartition>, Offset)> {
         let mut partitions = BTreeMap::new();
         let mut leaders = Vec::new();
         for topic in self.topics().iter().filter(|topic| is_wanted(topic.state)) {
-            let Some(theirs) =
-                view.topics.get(&*topic.topic.name).filter(|it| !topic.is_different_source_topic(it.id))
+            let Some(source_topic) = source_metadata
+                .topics
+                .get(&*topic.topic.name)
+                .filter(|it| !topic.is_different_source_topic(it.id))
             else {
                 continue;
             };
@@ -189,7 +193,7 @@ impl MirrorLink {
                 let at = led.replica.name().clone();
                 // If the source has reached our own leader epoch, it is now mirroring this topic for a
                 // failback, so its end offset is ignored.
-                if let Some(&(leader, epoch)) = theirs.leaders.get(&at.partition)
+                if let Some(&(leader, epoch)) = source_topic.leaders.get(&at.partition)
                     && topic.own_epoch.is_none_or(|own| epoch < own)
                 {
                     leaders.push((at.clone(), leader));
@@ -197,16 +201,16 @@ impl MirrorLink {
                 }
             }
         }
-        let mut found = Vec::new();
-        for (at, end) in view.source.client.offsets_at(leaders, OffsetSpec::LATEST).await {
+        let mut ends = Vec::new();
+        for (at, end) in source_metadata.source.client.offsets_at(leaders, OffsetSpec::LATEST).await {
             match (partitions.remove(&at), end) {
                 (Some(led), Ok(end)) => {
-                    led.progress.lock().record_source_end(end, self.parts.clock.wall());
-                    found.push((led, end));
+                    led.progress.lock().record_source_end(end, self.context.clock.wall());
+                    ends.push((led, end));
                 }
                 _ => self.refresh_requested.notify_one(),
             }
         }
-        found
+        ends
     }
 }

@@ -56,7 +56,7 @@ const LONG_RESPONSE: usize = 1 << 20;
 #[derive(Clone)]
 pub(crate) struct PartitionToMirror {
     pub(crate) led: Arc<LedPartition>,
-    pub(crate) terms: CursorParams,
+    pub(crate) params: CursorParams,
     pub(crate) source_id: TopicId,
     /// Epoch of the source's leader. It is sent with each fetch, so that every election at the source causes
     /// an error and thus a new cursor.
@@ -67,8 +67,8 @@ impl PartialEq for PartitionToMirror {
     fn eq(&self, other: &Self) -> bool {
         // `complete_at` is ignored, because this leader has itself reported the later time, which needs no
         // new cursor.
-        let terms = |job: &Self| CursorParams { complete_at: None, ..job.terms };
-        let identity = |job: &Self| (Arc::as_ptr(&job.led), terms(job), job.source_id, job.source_epoch);
+        let params = |job: &Self| CursorParams { complete_at: None, ..job.params };
+        let identity = |job: &Self| (Arc::as_ptr(&job.led), params(job), job.source_id, job.source_epoch);
         identity(self) == identity(other)
     }
 }
@@ -80,7 +80,7 @@ pub(crate) struct Jobs {
     /// Number of the link's fetchers, which share its memory.
     pub(crate) fetchers: usize,
     /// Number of those with the same leader, which share `fetch.response.max.bytes`.
-    pub(crate) of_leader: usize,
+    pub(crate) fetchers_of_leader: usize,
 }
 
 struct PartitionState {
@@ -99,7 +99,7 @@ pub(crate) struct Fetcher {
     peer: Peer,
     core: FetcherCore,
     entries: HashMap<TopicPartitionId, PartitionState>,
-    names: TopicIdMap,
+    topic_ids: TopicIdMap,
     /// The partitions without a cursor, each with the time at which its logs are compared next.
     unaligned: HashMap<TopicPartitionId, Millis>,
     /// The partitions that are not fetched until their followers have caught up.
@@ -128,7 +128,7 @@ impl Fetcher {
             leader,
             core: FetcherCore::new(UPKEEP_MS),
             entries: HashMap::new(),
-            names: TopicIdMap::default(),
+            topic_ids: TopicIdMap::default(),
             unaligned: HashMap::new(),
             awaiting_followers: HashSet::new(),
             low_epochs: Vec::new(),
@@ -137,7 +137,7 @@ impl Fetcher {
     }
 
     fn now(&self) -> Millis {
-        self.link.parts.clock.ticks()
+        self.link.context.clock.ticks()
     }
 
     /// Compares logs and fetches in a loop. `jobs` delivers the partitions to copy.
@@ -145,7 +145,7 @@ impl Fetcher {
         loop {
             if jobs.has_changed().unwrap_or(false) {
                 let jobs = jobs.borrow_and_update().clone();
-                self.take_over(jobs);
+                self.replace_jobs(jobs);
             }
             Box::pin(self.raise_epochs()).await;
             let has_new = Box::pin(self.align_due()).await;
@@ -177,10 +177,10 @@ impl Fetcher {
     }
 
     /// Replaces the jobs. Unchanged ones keep their cursors.
-    fn take_over(&mut self, jobs: Jobs) {
+    fn replace_jobs(&mut self, jobs: Jobs) {
         let now = self.now();
         let mut former = std::mem::take(&mut self.entries);
-        self.names = TopicIdMap::of(&jobs.partitions);
+        self.topic_ids = TopicIdMap::of(&jobs.partitions);
         for job in jobs.partitions {
             let key = job.led.replica.id();
             let entry = former.remove(&key).filter(|old| old.job == job).unwrap_or_else(|| {
@@ -198,13 +198,13 @@ impl Fetcher {
         }
         // Start a new fetch session, so that the names of the removed partitions are not needed to forget
         // them.
-        self.core.interrupted(now);
+        self.core.on_interrupted(now);
         let settings = &self.source.settings;
-        let memory = self.link.parts.replicas.config().memory.of(MemoryPool::Followers);
+        let memory = self.link.context.replicas.config().memory.of(MemoryPool::Followers);
         self.core.set_limits(FetchLimits {
             partition_bytes: settings.partition_bytes,
             may_raise: true,
-            response_bytes: settings.response_bytes.div_ceil(jobs.of_leader.max(1)),
+            response_bytes: settings.response_bytes.div_ceil(jobs.fetchers_of_leader.max(1)),
             memory_bytes: (memory.min(settings.rate.unwrap_or(usize::MAX)) / jobs.fetchers.max(1)).max(1),
             appenders: 1,
         });
@@ -212,12 +212,14 @@ impl Fetcher {
 
     /// Sends one Fetch request, appends the records, and then pauses if a quota or the throttle requires it.
     async fn fetch(&mut self, request: &SessionRequest, wait_ms: i32) {
-        let names = &self.names;
-        let asked =
-            self.peer.request(names.versions(), |version| names.request(version, request, wait_ms)).await;
+        let topic_ids = &self.topic_ids;
+        let result = self
+            .peer
+            .request(topic_ids.versions(), |version| topic_ids.request(version, request, wait_ms))
+            .await;
         let now = self.now();
-        let response = match asked {
-            Ok((_, it)) if self.core.answered(now, ErrorCode(it.error_code), it.session_id) => it,
+        let response = match result {
+            Ok((_, it)) if self.core.on_response(now, ErrorCode(it.error_code), it.session_id) => it,
             Ok((_, it)) => return self.fail_all(&MirrorProblem::of_code(ErrorCode(it.error_code))),
             Err(error) => {
                 self.core.request_failed(now);
@@ -242,7 +244,7 @@ impl Fetcher {
     /// Returns the pause that `mirror.replication.throttled.rate` demands after a response.
     fn charge(&self, bytes: usize) -> Duration {
         let Some(rate) = self.source.settings.rate else { return Duration::ZERO };
-        let now = self.link.parts.clock.monotonic();
+        let now = self.link.context.clock.monotonic();
         let mut until = self.link.throttled_until.lock();
         *until = now.max(*until) + Duration::from_secs_f64(bytes as f64 / rate as f64);
         *until - now
@@ -250,11 +252,11 @@ impl Fetcher {
 
     /// Appends the records of a response, and returns their total size in bytes.
     fn apply(&mut self, response: FetchResponse) -> usize {
-        let partitions = self.names.partitions(response);
+        let partitions = self.topic_ids.partitions(response);
         let sizes = partitions.iter().filter_map(|(key, data)| Some((*key, data.records.as_ref()?.len())));
         let sizes: Vec<_> = sizes.filter(|(_, bytes)| *bytes > 0).collect();
         // No partition is throttled individually, because the mirror's throttle pauses the whole fetcher.
-        self.core.received(&sizes, |_| false);
+        self.core.record_response_sizes(&sizes, |_| false);
         let bytes = sizes.iter().map(|(_, bytes)| bytes).sum();
         let frame = FrameRef::new(bytes);
         block_in_place_if(bytes >= LONG_RESPONSE, || {
@@ -279,9 +281,9 @@ impl Fetcher {
     ) -> Result<(), MirrorProblem> {
         // The core only decides whether the response is outdated. The partition's error code is handled
         // below.
-        let is_asked = self.core.check(&key, ErrorCode::NONE, self.now()) != ResponseAction::Ignore;
+        let is_current = self.core.check(&key, ErrorCode::NONE, self.now()) != ResponseAction::Ignore;
         let (true, Some(PartitionState { job, cursor: Some(cursor), source_start, backoff, .. })) =
-            (is_asked, self.entries.get_mut(&key))
+            (is_current, self.entries.get_mut(&key))
         else {
             return Ok(());
         };
@@ -289,12 +291,12 @@ impl Fetcher {
             return Err(MirrorProblem::of_code(ErrorCode(data.error_code)));
         }
         let LedPartition { replica, progress, .. } = &*job.led;
-        let wall = self.link.parts.clock.wall();
-        let seen = LogEnd { leader_epoch: job.terms.leader_epoch, offset: cursor.log_end() };
+        let wall = self.link.context.clock.wall();
+        let expected_end = LogEnd { leader_epoch: job.params.leader_epoch, offset: cursor.log_end() };
         let records = data.records.unwrap_or_default();
         let accepted = cursor.accept(&records, data.high_watermark, &mut progress.lock(), wall);
         if accepted.start.is_some() || !accepted.batches.is_empty() {
-            let appended = replica.append_mirrored(seen, accepted.start, &accepted.batches, frame);
+            let appended = replica.append_mirrored(expected_end, accepted.start, &accepted.batches, frame);
             appended.map_err(|error| MirrorProblem::Waiting(error.to_string()))?;
             self.link.copied_bytes.add(accepted.batches.iter().map(|batch| batch.bytes.len() as u64).sum());
             backoff.reset();
@@ -312,20 +314,20 @@ impl Fetcher {
         if data.log_start_offset <= cursor.fetch_offset() {
             *source_start = data.log_start_offset;
         }
-        self.core.progressed(&key, job.source_epoch, position(cursor));
+        self.core.record_progress(&key, job.source_epoch, position(cursor));
         Ok(())
     }
 
     /// Confirms the progress of the partitions that incremental fetch responses omit, and deletes the records
     /// that the source has deleted.
     fn upkeep(&self) {
-        let wall = self.link.parts.clock.wall();
+        let wall = self.link.context.clock.wall();
         for (key, PartitionState { job, cursor, source_start, .. }) in &self.entries {
             let (Some(cursor), false) = (cursor, self.awaiting_followers.contains(key)) else { continue };
             let LedPartition { replica, progress, .. } = &*job.led;
             cursor.confirm(&mut progress.lock(), wall);
             let is_same_log = progress.lock().problem.is_none();
-            if is_same_log && job.terms.follows_deletions && replica.view().log_start < *source_start {
+            if is_same_log && job.params.follows_deletions && replica.view().log_start < *source_start {
                 replica.follow_source_start(*source_start);
             }
         }

@@ -65,9 +65,9 @@ impl MirrorLink {
 
     /// Keeps copied offsets from expiring while they cannot be copied again. Otherwise, the groups would lose
     /// their positions during a long outage of the source.
-    pub(crate) async fn keep_offsets(self: Arc<Self>) {
+    pub(crate) async fn renew_offsets(self: Arc<Self>) {
         loop {
-            let retention_ms = i64::from(self.parts.replicas.config().offsets.retention_minutes) * 60_000;
+            let retention_ms = i64::from(self.context.replicas.config().offsets.retention_minutes) * 60_000;
             sleep(millis((retention_ms / CommitMirroredOffsets::RENEWALS_PER_RETENTION).min(MAX_RENEWAL_MS)))
                 .await;
             let has_errors = !self.groups_report.lock().notes.is_empty();
@@ -88,10 +88,10 @@ impl MirrorLink {
     /// Copies the offsets of this broker's groups, and returns the groups' states. `is_exact` is true for a
     /// planned cutover.
     pub(crate) async fn copy_offsets(&self, is_exact: bool) -> Status {
-        let _turn = self.groups_lock.lock().await;
+        let _guard = self.groups_lock.lock().await;
         let mut report = self.empty_report();
         match if is_exact { self.refresh().await } else { Ok(self.connected().await) } {
-            Ok(view) => Box::pin(self.copy_groups(&view, is_exact, &mut report)).await,
+            Ok(source_metadata) => Box::pin(self.copy_groups(&source_metadata, is_exact, &mut report)).await,
             Err(text) => drop(report.notes.insert(Note::error(text))),
         }
         self.store_report(&self.groups_report, &report);
@@ -107,7 +107,7 @@ impl MirrorLink {
     async fn sync_offsets(&self, report: &mut Status) {
         let done = report.group_partitions.iter_mut().filter(|(_, is_done)| **is_done);
         let syncs = done.map(|(index, is_done)| async move {
-            let replica = self.parts.replicas.by_name(&TopicPartition::new(OFFSETS_TOPIC, *index));
+            let replica = self.context.replicas.by_name(&TopicPartition::new(OFFSETS_TOPIC, *index));
             let pending_ack = replica.map(|replica| replica.request_sync());
             *is_done = PendingAck::wait_all(pending_ack.as_slice(), DURABILITY_TIMEOUT).await[..]
                 == [ErrorCode::NONE];
@@ -117,26 +117,29 @@ impl MirrorLink {
 
     /// Returns each partition of `__consumer_offsets`, with true if this broker leads it.
     fn group_partitions(&self) -> BTreeMap<i32, bool> {
-        let image = self.parts.image.get();
+        let image = self.context.image.get();
         let partitions = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.iter());
-        partitions.map(|(index, it)| (index, it.leader == self.parts.replicas.node())).collect()
+        partitions.map(|(index, it)| (index, it.leader == self.context.replicas.node())).collect()
     }
 
     /// Fetches the source's offsets of this broker's groups, commits them here, and adds each group's state
     /// to `report`.
-    async fn copy_groups(&self, view: &SourceMetadata, is_exact: bool, report: &mut Status) {
-        let mut groups = self.list_groups(view, report).await;
+    async fn copy_groups(&self, source_metadata: &SourceMetadata, is_exact: bool, report: &mut Status) {
+        let mut groups = self.list_groups(source_metadata, report).await;
         report.group_partitions = self.group_partitions();
         if report.group_partitions.is_empty() && !groups.is_empty() {
-            (self.parts.create_offsets_topic)().await;
+            (self.context.create_offsets_topic)().await;
             // An unprocessed partition blocks a planned cutover until a later run has copied the offsets.
             report.group_partitions.insert(0, false);
         }
-        groups
-            .retain(|it| report.group_partitions.get(&self.parts.groups.partition_of(&it.id)) == Some(&true));
+        groups.retain(|it| {
+            report.group_partitions.get(&self.context.groups.partition_of(&it.id)) == Some(&true)
+        });
         let mut fetched = Vec::new();
         for groups in groups.chunks(AT_ONCE) {
-            for result in join_all(groups.iter().map(|group| fetch(&view.source, group, is_exact))).await {
+            for result in
+                join_all(groups.iter().map(|group| fetch(&source_metadata.source, group, is_exact))).await
+            {
                 fetched.extend(result.map_err(|note| report.notes.insert(note)));
             }
         }
@@ -166,21 +169,27 @@ impl MirrorLink {
 
     /// Returns the selected groups of all source brokers. Adds a note to `report` for each failure, and for
     /// each share group, which cannot be copied.
-    async fn list_groups(&self, view: &SourceMetadata, report: &mut Status) -> Vec<SourceGroup> {
+    async fn list_groups(&self, source_metadata: &SourceMetadata, report: &mut Status) -> Vec<SourceGroup> {
         // If a partition of `__consumer_offsets` has no leader, no broker lists its groups.
-        if view.topics.get(OFFSETS_TOPIC).is_some_and(|it| it.leaders.values().any(|(leader, _)| *leader < 0))
+        if source_metadata
+            .topics
+            .get(OFFSETS_TOPIC)
+            .is_some_and(|it| it.leaders.values().any(|(leader, _)| *leader < 0))
         {
             report.notes.insert(Note::error("some groups have no coordinator at the source".to_owned()));
         }
         let mut all = Vec::new();
-        for listed in join_all(view.brokers.iter().map(|broker| view.source.groups(broker.id))).await {
-            let (groups, shared) = listed.unwrap_or_else(|text| {
+        for listed in
+            join_all(source_metadata.brokers.iter().map(|broker| source_metadata.source.groups(broker.id)))
+                .await
+        {
+            let (groups, share_groups) = listed.unwrap_or_else(|text| {
                 self.refresh_requested.notify_one();
                 report.notes.insert(Note::error(text));
                 Default::default()
             });
             all.extend(groups);
-            report.notes.extend(shared.iter().map(|id| {
+            report.notes.extend(share_groups.iter().map(|id| {
                 Note::error(format!("the share group {id:?} cannot be copied. Add it to groups.exclude"))
             }));
         }
@@ -194,7 +203,7 @@ impl MirrorLink {
         logs: &Status,
     ) -> Vec<(GroupStatus, PendingResponse<OffsetCommitResult>)> {
         let _committing = ottla_net::blocking::lock(&self.committing);
-        let image = self.parts.image.get();
+        let image = self.context.image.get();
         let mut submitted = Vec::new();
         for group in groups {
             for offsets in &group.topics {
@@ -220,7 +229,7 @@ impl MirrorLink {
                 // regardless of timestamps.
                 let since_ms = if topic.start_epoch.is_some() { topic.since.0 } else { i64::MIN };
                 let creator = StateCreator::Mirror(&self.name);
-                let pending = self.parts.groups.submit_for(
+                let pending = self.context.groups.submit_for(
                     Some(&creator),
                     &group.id,
                     CommitMirroredOffsets { commit, since_ms },
@@ -254,7 +263,7 @@ impl MirrorLink {
     /// Lowers the offsets in one partition of `__consumer_offsets`. Returns the partition, with true if that
     /// succeeded for all its groups.
     async fn lower_in(&self, partition: i32, ends: &Arc<BTreeMap<TopicPartition, Offset>>) -> (i32, bool) {
-        let groups = &self.parts.groups;
+        let groups = &self.context.groups;
         let listed = groups.submit_to(partition, ListGroups::new([].into_iter(), [].into_iter()));
         let Ok(listed) = listed.outcome().await else { return (partition, false) };
         let lowered = listed.into_iter().map(|group| {
@@ -277,23 +286,24 @@ fn clamp(
         GroupStatus { group: group.id.to_string(), topic, state: GroupState::Ready, offset_sum: 0 };
     let mut partitions = Vec::new();
     for one in offsets.partitions.iter().filter(|one| one.committed_offset >= 0 || one.error_code != 0) {
-        let wanted = one.committed_offset;
-        status.offset_sum = status.offset_sum.wrapping_add(wanted);
+        let source_offset = one.committed_offset;
+        status.offset_sum = status.offset_sum.wrapping_add(source_offset);
         let log = logs.partition(&offsets.name, one.partition_index);
-        let state = match log.and_then(|log| Some((log, log.clamp(wanted, one.committed_leader_epoch)?))) {
-            _ if one.error_code != 0 => GroupState::Active,
-            None => GroupState::Behind,
-            Some((log, (offset, leader_epoch))) => {
-                let metadata = one.metadata.as_deref().unwrap_or_default().into();
-                partitions.push(CommitPartition {
-                    partition: one.partition_index,
-                    offset,
-                    leader_epoch,
-                    metadata,
-                });
-                log.group_state(wanted, group.has_members)
-            }
-        };
+        let state =
+            match log.and_then(|log| Some((log, log.clamp(source_offset, one.committed_leader_epoch)?))) {
+                _ if one.error_code != 0 => GroupState::Active,
+                None => GroupState::Behind,
+                Some((log, (offset, leader_epoch))) => {
+                    let metadata = one.metadata.as_deref().unwrap_or_default().into();
+                    partitions.push(CommitPartition {
+                        partition: one.partition_index,
+                        offset,
+                        leader_epoch,
+                        metadata,
+                    });
+                    log.group_state(source_offset, group.has_members)
+                }
+            };
         status.state = status.state.max(state);
     }
     (status, partitions)
@@ -301,8 +311,8 @@ fn clamp(
 
 /// True if the coordinator has kept an offset because it belongs to clients of this cluster.
 fn is_local(outcome: Result<OffsetCommitResult, ErrorCode>) -> Result<bool, ErrorCode> {
-    let answer = outcome?;
-    answer.topics.into_iter().flatten().chain([answer.error]).try_fold(false, |is_local, code| match code {
+    let result = outcome?;
+    result.topics.into_iter().flatten().chain([result.error]).try_fold(false, |is_local, code| match code {
         ErrorCode::NONE => Ok(is_local),
         ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC => Ok(true),
         code => Err(code),

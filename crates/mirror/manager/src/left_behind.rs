@@ -23,13 +23,13 @@ impl MirrorLink {
     pub(crate) async fn watch_ends(self: Arc<Self>) {
         let mut reported = 0;
         loop {
-            let mut view = self.connected().await;
+            let mut source_metadata = self.connected().await;
             // Refresh the metadata, because only current metadata shows that the source has begun to mirror
             // this cluster.
             if self.topics().iter().any(|topic| topic.state == MirrorState::Stopped) {
-                view = self.refresh().await.unwrap_or(view);
+                source_metadata = self.refresh().await.unwrap_or(source_metadata);
             }
-            if !self.source_ends(&view, |state| state != MirrorState::Mirroring).await.is_empty() {
+            if !self.source_ends(&source_metadata, |state| state != MirrorState::Mirroring).await.is_empty() {
                 let mut grown = FirstFew::default();
                 for (topic, state, index, status) in self.partition_report().partitions() {
                     if state == MirrorState::Stopped && status.is_some_and(|it| it.lag > Some(0)) {
@@ -44,17 +44,18 @@ impl MirrorLink {
                     );
                 }
             }
-            Box::pin(self.watch_missing(&view)).await;
-            sleep(millis(view.source.settings.offsets_ms.min(WATCH_MS))).await;
+            Box::pin(self.watch_missing(&source_metadata)).await;
+            sleep(millis(source_metadata.source.settings.offsets_ms.min(WATCH_MS))).await;
         }
     }
 
     /// Reports the topics that have records in source partitions which will never be mirrored.
-    async fn watch_missing(&self, view: &SourceMetadata) {
+    async fn watch_missing(&self, source_metadata: &SourceMetadata) {
         let mut report = Status::default();
-        let missing = if self.is_coordinating_broker() { self.missing_partitions(view) } else { Vec::new() };
-        let starts = view.source.client.offsets_at(missing.clone(), OffsetSpec::EARLIEST).await;
-        for (at, end) in view.source.client.offsets_at(missing, OffsetSpec::LATEST).await {
+        let missing =
+            if self.is_coordinating_broker() { self.missing_partitions(source_metadata) } else { Vec::new() };
+        let starts = source_metadata.source.client.offsets_at(missing.clone(), OffsetSpec::EARLIEST).await;
+        for (at, end) in source_metadata.source.client.offsets_at(missing, OffsetSpec::LATEST).await {
             let note = Note::of_topic(&at.topic, MISSING);
             let has_records = match (starts.get(&at), end) {
                 (Some(Ok(start)), Ok(end)) => *start < end,
@@ -67,14 +68,14 @@ impl MirrorLink {
     }
 
     /// Returns the source partitions that will never be mirrored, with their leaders.
-    fn missing_partitions(&self, view: &SourceMetadata) -> Vec<(TopicPartition, NodeId)> {
+    fn missing_partitions(&self, source_metadata: &SourceMetadata) -> Vec<(TopicPartition, NodeId)> {
         let is_stopped = self.is_stopped();
         let mut missing = Vec::new();
-        for (name, theirs) in &view.topics {
+        for (name, source_topic) in &source_metadata.topics {
             if let Some(count) = self.final_partition_count(name, is_stopped)
-                && view.source.settings.selects_topic(name)
+                && source_metadata.source.settings.selects_topic(name)
             {
-                for (index, (leader, _)) in theirs.leaders.range(count..) {
+                for (index, (leader, _)) in source_topic.leaders.range(count..) {
                     missing.push((TopicPartition::new(name.as_str(), *index), *leader));
                 }
             }
@@ -85,9 +86,11 @@ impl MirrorLink {
     /// Returns the local number of a topic's partitions, if a cutover prevents further ones from being
     /// mirrored.
     fn final_partition_count(&self, name: &str, is_stopped: bool) -> Option<i32> {
-        let image = self.parts.image.get();
+        let image = self.context.image.get();
         match MirroredTopic::find(&image, &self.name, name) {
-            Some(copy) => (copy.state == MirrorState::Stopped).then(|| copy.topic.partition_count()),
+            Some(mirrored) => {
+                (mirrored.state == MirrorState::Stopped).then(|| mirrored.topic.partition_count())
+            }
             None => (is_stopped && image.topic(name).is_none()).then_some(0),
         }
     }

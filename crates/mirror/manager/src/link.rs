@@ -88,7 +88,7 @@ impl LedPartition {
 
     /// Stores a problem, and logs each new kind of failure.
     pub(crate) fn report(&self, problem: MirrorProblem) {
-        let before = self.progress.lock().stalled(problem.clone());
+        let before = self.progress.lock().record_problem(problem.clone());
         let kind = std::mem::discriminant;
         if problem.is_failure() && before.as_ref().map(kind) != Some(kind(&problem)) {
             warn!("The mirror cannot copy {}: {problem}. See kafka-cluster-mirrors", self.replica.name());
@@ -100,14 +100,14 @@ impl LedPartition {
 pub(crate) struct MirrorLink {
     pub(crate) name: String,
     pub(crate) mirror: Mirror,
-    pub(crate) parts: Arc<MirrorContext>,
+    pub(crate) context: Arc<MirrorContext>,
     /// Empty while the settings cannot be used, as with a missing key store.
     source: OnceLock<Arc<Source>>,
     /// The source's last metadata, or the reason why there is none. `None` before the first attempt.
-    pub(crate) view: watch::Sender<Option<Result<Arc<SourceMetadata>, String>>>,
+    pub(crate) source_metadata: watch::Sender<Option<Result<Arc<SourceMetadata>, String>>>,
     /// Triggers an early refresh of the source's metadata.
     pub(crate) refresh_requested: Notify,
-    pub(crate) led: Mutex<HashMap<TopicPartitionId, Arc<LedPartition>>>,
+    pub(crate) led_partitions: Mutex<HashMap<TopicPartitionId, Arc<LedPartition>>>,
     /// The result of the last run that copied topics.
     pub(crate) topics_report: Mutex<Status>,
     /// The result of the last run that copied offsets.
@@ -127,17 +127,21 @@ pub(crate) struct MirrorLink {
 }
 
 impl MirrorLink {
-    pub(crate) fn new(name: String, mirror: Mirror, parts: Arc<MirrorContext>) -> Self {
-        let config = parts.replicas.config();
+    pub(crate) fn new(name: String, mirror: Mirror, context: Arc<MirrorContext>) -> Self {
+        let config = context.replicas.config();
         Self {
-            brokers: broker_client(parts.replicas.clone(), parts.peers.clone(), &config.listeners.to_brokers),
+            brokers: broker_client(
+                context.replicas.clone(),
+                context.peers.clone(),
+                &config.listeners.to_brokers,
+            ),
             name,
             mirror,
-            parts,
+            context,
             source: OnceLock::new(),
-            view: watch::Sender::new(None),
+            source_metadata: watch::Sender::new(None),
             refresh_requested: Notify::new(),
-            led: Mutex::default(),
+            led_partitions: Mutex::default(),
             topics_report: Mutex::default(),
             groups_report: Mutex::default(),
             missing_report: Mutex::default(),
@@ -153,21 +157,21 @@ impl MirrorLink {
     pub(crate) async fn watch_source(self: Arc<Self>) {
         let mut pause = REFRESH_PAUSE;
         let mut before = None;
-        let mut turn_began = self.parts.clock.ticks();
+        let mut rotated_at = self.context.clock.ticks();
         loop {
-            let view = self.refresh().await.ok();
-            if view != before {
+            let source_metadata = self.refresh().await.ok();
+            if source_metadata != before {
                 pause.reset();
             }
-            before = view;
+            before = source_metadata;
             sleep(pause.next_wait()).await;
-            if let Some(view) = &before {
-                let interval_ms = view.source.settings.topics_ms;
+            if let Some(source_metadata) = &before {
+                let interval_ms = source_metadata.source.settings.topics_ms;
                 let _ = timeout(millis(interval_ms), self.refresh_requested.notified()).await;
-                let now = self.parts.clock.ticks();
-                if now.since(turn_began) >= interval_ms {
-                    turn_began = now;
-                    view.rotate_metadata_broker();
+                let now = self.context.clock.ticks();
+                if now.since(rotated_at) >= interval_ms {
+                    rotated_at = now;
+                    source_metadata.rotate_metadata_broker();
                 }
             }
         }
@@ -176,7 +180,7 @@ impl MirrorLink {
     /// Asks the source for its metadata, and publishes the result.
     pub(crate) async fn refresh(&self) -> Result<Arc<SourceMetadata>, String> {
         let result = Box::pin(self.fetch_source_metadata()).await;
-        match (self.view.send_replace(Some(result.clone())), &result) {
+        match (self.source_metadata.send_replace(Some(result.clone())), &result) {
             (Some(Err(_)), Ok(_)) => info!("The mirror {} reaches its source again", self.name),
             (None | Some(Ok(_)), Err(error)) => warn!("The mirror {} copies nothing: {error}", self.name),
             _ => {}
@@ -188,45 +192,45 @@ impl MirrorLink {
         let source = match self.source.get() {
             Some(source) => source,
             None => {
-                let source = Source::open(&self.name, &self.mirror.values, &self.parts)?;
+                let source = Source::open(&self.name, &self.mirror.values, &self.context)?;
                 self.source.get_or_init(|| source)
             }
         };
-        source.view(Some(&self.mirror.cluster_id)).await.map(Arc::new)
+        source.verified_metadata(Some(&self.mirror.cluster_id)).await.map(Arc::new)
     }
 
     /// Waits until the source is reachable, and returns its latest metadata.
     pub(crate) async fn connected(&self) -> Arc<SourceMetadata> {
-        let mut views = self.view.subscribe();
+        let mut updates = self.source_metadata.subscribe();
         loop {
-            let view = views.borrow_and_update().clone();
-            match view {
-                Some(Ok(view)) => return view,
-                _ => drop(views.changed().await),
+            let latest = updates.borrow_and_update().clone();
+            match latest {
+                Some(Ok(latest)) => return latest,
+                _ => drop(updates.changed().await),
             }
         }
     }
 
     pub(crate) fn topics(&self) -> Vec<MirroredTopic> {
-        MirroredTopic::all(&self.parts.image.get(), &self.name)
+        MirroredTopic::all(&self.context.image.get(), &self.name)
     }
 
     /// True if the mirror is stopped, deleted, or unreadable in the metadata.
     pub(crate) fn is_stopped(&self) -> bool {
-        !matches!(Mirror::find(&self.parts.image.get(), &self.name), Ok(Some(mirror)) if !mirror.is_stopped)
+        !matches!(Mirror::find(&self.context.image.get(), &self.name), Ok(Some(mirror)) if !mirror.is_stopped)
     }
 
     /// True if this is the active broker with the lowest id, which does the work that is needed only once per
     /// cluster. It is harmless if two brokers briefly do it at the same time.
     pub(crate) fn is_coordinating_broker(&self) -> bool {
-        let first = self.parts.image.get().brokers.values().find(|it| it.is_active()).map(|it| it.id);
-        first == Some(self.parts.replicas.node()) && self.parts.replicas.has_session()
+        let first = self.context.image.get().brokers.values().find(|it| it.is_active()).map(|it| it.id);
+        first == Some(self.context.replicas.node()) && self.context.replicas.has_session()
     }
 
     /// Returns the partitions of a topic that this broker leads.
     pub(crate) fn led_in(&self, topic: &MirroredTopic) -> Vec<Arc<LedPartition>> {
-        let Some(hosted) = self.parts.replicas.topic_by_id(topic.topic.id) else { return Vec::new() };
-        let mut known = self.led.lock();
+        let Some(hosted) = self.context.replicas.topic_by_id(topic.topic.id) else { return Vec::new() };
+        let mut led_partitions = self.led_partitions.lock();
         let led = hosted.replicas().filter(|replica| replica.view().is_leader).map(|replica| {
             let new = || {
                 Arc::new(LedPartition {
@@ -235,7 +239,7 @@ impl MirrorLink {
                     aborted: Mutex::default(),
                 })
             };
-            let led = known.entry(replica.id()).or_insert_with(new);
+            let led = led_partitions.entry(replica.id()).or_insert_with(new);
             if !Arc::ptr_eq(&led.replica, replica) {
                 *led = new();
             }
@@ -260,8 +264,8 @@ impl MirrorLink {
         for topic in self.topics() {
             let mut partitions = vec![None; topic.topic.partitions.len()];
             for led in self.led_in(&topic) {
-                if let Some(place) = partitions.get_mut(led.replica.name().partition as usize) {
-                    *place = self.partition_status(&topic, &led);
+                if let Some(slot) = partitions.get_mut(led.replica.name().partition as usize) {
+                    *slot = self.partition_status(&topic, &led);
                 }
             }
             let state = topic.state.name().to_owned();
@@ -272,7 +276,7 @@ impl MirrorLink {
 
     fn partition_status(&self, topic: &MirroredTopic, led: &LedPartition) -> Option<PartitionStatus> {
         let view = led.replica.view();
-        let log = led.replica.copied_log()?;
+        let log = led.replica.mirrored_log()?;
         let is_own = |epoch| topic.own_epoch.is_some_and(|own| epoch >= own);
         let own_start = log.epochs.entries().iter().find(|(epoch, _)| is_own(*epoch));
         let offset = own_start.map_or(view.high_watermark, |(_, start)| *start);
@@ -304,7 +308,7 @@ impl MirrorLink {
             aborted: led.aborted.lock().clone(),
             ..PartitionStatus::default()
         };
-        progress.describe(&mut status, self.parts.clock.wall());
+        progress.describe(&mut status, self.context.clock.wall());
         Some(status)
     }
 
@@ -314,7 +318,7 @@ impl MirrorLink {
         if !self.is_stopped() {
             status.merge(self.topics_report.lock().clone());
             status.merge(self.groups_report.lock().clone());
-            let error = self.view.borrow().clone().and_then(Result::err);
+            let error = self.source_metadata.borrow().clone().and_then(Result::err);
             status.notes.extend(error.map(Note::error));
         }
         status.merge(self.partition_report());
@@ -324,10 +328,10 @@ impl MirrorLink {
     /// Sends `action` to the other running brokers, and merges their responses into this broker's `status`.
     pub(crate) async fn merge_other_brokers(&self, mut status: Status, action: Action) -> Status {
         let mut others: Vec<NodeId> =
-            self.parts.image.get().alive_brokers().map(|broker| broker.id).collect();
-        others.retain(|id| *id != self.parts.replicas.node());
-        for (id, answer) in requests::ask(&self.brokers, &others, &self.name, action).await {
-            match answer {
+            self.context.image.get().alive_brokers().map(|broker| broker.id).collect();
+        others.retain(|id| *id != self.context.replicas.node());
+        for (id, response) in requests::query_brokers(&self.brokers, &others, &self.name, action).await {
+            match response {
                 Ok(reports) => reports.into_iter().for_each(|report| status.merge(report)),
                 Err(error) => drop(status.notes.insert(Note::error(format!("broker {id}: {error}")))),
             }
@@ -337,15 +341,16 @@ impl MirrorLink {
 
     /// Sends a change to the controller, and waits until this broker's metadata has it.
     pub(crate) async fn alter(&self, change: MirrorChange) -> Result<(), String> {
-        let response = Box::pin(self.parts.controller.send(requests::alteration(&self.name, change))).await;
+        let response =
+            Box::pin(self.context.controller.send(requests::alter_request(&self.name, change))).await;
         let checked =
             response.map_err(|code| Error::from_code(code, None)).and_then(|it| requests::check(&it));
         checked.map_err(|error| requests::explain(&error))
     }
 
     /// Replaces a stored report, and logs its new notes.
-    pub(crate) fn store_report(&self, place: &Mutex<Status>, report: &Status) {
-        let before = std::mem::replace(&mut *place.lock(), report.clone());
+    pub(crate) fn store_report(&self, stored: &Mutex<Status>, report: &Status) {
+        let before = std::mem::replace(&mut *stored.lock(), report.clone());
         for note in report.notes.difference(&before.notes) {
             warn!("The mirror {} is incomplete: {}", self.name, note.text);
         }

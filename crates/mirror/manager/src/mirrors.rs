@@ -20,14 +20,14 @@ const ACTION_TIMEOUT: Duration = Duration::from_secs(25);
 /// Runs a link (the connections, state and tasks of one mirror on this broker) for each mirror in the
 /// metadata.
 pub struct Mirrors {
-    parts: Arc<MirrorContext>,
+    context: Arc<MirrorContext>,
     links: Mutex<BTreeMap<String, Arc<MirrorLink>>>,
 }
 
 impl Mirrors {
     /// Starts to watch the metadata. Stopping the returned task stops all links.
-    pub fn start(parts: MirrorContext) -> (Arc<Self>, Task) {
-        let mirrors = Arc::new(Self { parts: Arc::new(parts), links: Mutex::default() });
+    pub fn start(context: MirrorContext) -> (Arc<Self>, Task) {
+        let mirrors = Arc::new(Self { context: Arc::new(context), links: Mutex::default() });
         let task = Task::start("mirrors", mirrors.clone().follow());
         (mirrors, task)
     }
@@ -35,7 +35,7 @@ impl Mirrors {
     /// Updates the links whenever the default broker configs change, because mirrors are stored there.
     async fn follow(self: Arc<Self>) {
         let mut tasks = BTreeMap::new();
-        let mut images = self.parts.image.watch();
+        let mut images = self.context.image.watch();
         loop {
             let image = images.get();
             self.apply(&image, &mut tasks);
@@ -63,7 +63,7 @@ impl Mirrors {
         for (name, mirror) in stored {
             links.entry(name.clone()).or_insert_with(|| {
                 info!("The mirror {name} connects to cluster {}", mirror.cluster_id.escape_debug());
-                let link = Arc::new(MirrorLink::new(name.clone(), mirror, self.parts.clone()));
+                let link = Arc::new(MirrorLink::new(name.clone(), mirror, self.context.clone()));
                 tasks.insert(name, start_tasks(&link));
                 link
             });
@@ -78,17 +78,19 @@ impl Mirrors {
     pub fn answer(&self, query: Query) -> BoxFuture<'static, Result<Vec<Status>, String>> {
         let mut links = self.links();
         links.retain(|link| query.mirror.is_empty() || link.name == query.mirror);
-        let parts = self.parts.clone();
+        let context = self.context.clone();
         let work = async move {
             let status = match (query.action, links.first()) {
-                (Action::Check(values), _) => check(&query.mirror, &values, &parts).boxed().await?,
+                (Action::Check(values), _) => check(&query.mirror, &values, &context).boxed().await?,
                 (Action::Describe, _) | (_, None) => {
                     return Ok(links.iter().map(|it| it.describe()).collect());
                 }
                 (Action::CopyTopics, Some(link)) => link.copy_topics().boxed().await,
                 (Action::CopyOffsets, Some(link)) => link.copy_offsets(true).boxed().await,
-                (Action::CompareEndOffsets, Some(link)) => link.measure().boxed().await?,
-                (Action::WriteCutoverMarkers(topics), Some(link)) => link.end_copies(&topics).await,
+                (Action::CompareEndOffsets, Some(link)) => link.compare_end_offsets().boxed().await?,
+                (Action::WriteCutoverMarkers(topics), Some(link)) => {
+                    link.write_cutover_markers(&topics).await
+                }
                 (Action::LowerOffsets(ends), Some(link)) => link.lower_offsets(&ends).await,
             };
             Ok(vec![status])
@@ -105,7 +107,7 @@ fn start_tasks(link: &Arc<MirrorLink>) -> [Task; 7] {
         Task::start("mirror-routes", link.clone().route().boxed()),
         Task::start("mirror-topics", link.clone().follow_topics().boxed()),
         Task::start("mirror-groups", link.clone().follow_groups().boxed()),
-        Task::start("mirror-offsets", link.clone().keep_offsets().boxed()),
+        Task::start("mirror-offsets", link.clone().renew_offsets().boxed()),
         Task::start("mirror-cutover", link.clone().finish_cutovers().boxed()),
         Task::start("mirror-ends", link.clone().watch_ends().boxed()),
     ]

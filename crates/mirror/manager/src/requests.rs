@@ -15,7 +15,7 @@ pub const MAX_PARTITIONS: usize = 5_000;
 pub type BrokerReports = (NodeId, Result<Vec<Status>, Error>);
 
 /// Sends a query to these brokers concurrently, without retries.
-pub fn ask<'a>(
+pub fn query_brokers<'a>(
     client: &'a Client,
     brokers: &[NodeId],
     mirror: &str,
@@ -23,14 +23,18 @@ pub fn ask<'a>(
 ) -> BoxFuture<'a, Vec<BrokerReports>> {
     let json = to_json(&Query { mirror: mirror.to_owned(), action });
     let request = OttlaMirrorRequest::default().with_json(json.into());
-    let answers = brokers.iter().map(|&id| {
+    let responses = brokers.iter().map(|&id| {
         let request = request.clone();
-        async move { (id, ask_one(client, id, request).await) }
+        async move { (id, query_broker(client, id, request).await) }
     });
-    Box::pin(join_all(answers))
+    Box::pin(join_all(responses))
 }
 
-async fn ask_one(client: &Client, id: NodeId, request: OttlaMirrorRequest) -> Result<Vec<Status>, Error> {
+async fn query_broker(
+    client: &Client,
+    id: NodeId,
+    request: OttlaMirrorRequest,
+) -> Result<Vec<Status>, Error> {
     let (_, response) = client.once_in_versions(0..=0, Destination::Node(id), |_| request).await?;
     Error::check(response.error_code, str::from_utf8(&response.report).ok())?;
     from_json(&response.report).map_err(|text| Error::from_code(ErrorCode::INVALID_REQUEST, Some(&text)))
@@ -41,12 +45,12 @@ async fn ask_one(client: &Client, id: NodeId, request: OttlaMirrorRequest) -> Re
 /// # Errors
 /// The controller's refusal, or the reason why it has not answered.
 pub async fn alter(client: &Client, mirror: &str, change: MirrorChange) -> Result<(), Error> {
-    let request = alteration(mirror, change);
-    let answer = |_, response| check(&response).map_err(Error::retriable_if_temporary);
-    client.call("the controller", Destination::Any, |_| request.clone(), answer).await
+    let request = alter_request(mirror, change);
+    let check_response = |_, response| check(&response).map_err(Error::retriable_if_temporary);
+    client.call("the controller", Destination::Any, |_| request.clone(), check_response).await
 }
 
-pub(crate) fn alteration(mirror: &str, change: MirrorChange) -> OttlaAlterMirrorRequest {
+pub(crate) fn alter_request(mirror: &str, change: MirrorChange) -> OttlaAlterMirrorRequest {
     let json = to_json(&AlterMirrorRequest { mirror: mirror.to_owned(), change });
     OttlaAlterMirrorRequest::default().with_json(json.into())
 }

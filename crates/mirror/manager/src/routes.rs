@@ -40,29 +40,36 @@ impl MirrorLink {
     /// configs change.
     pub(crate) async fn route(self: Arc<Self>) {
         let mut fetchers: HashMap<Route, (watch::Sender<Jobs>, Task)> = HashMap::new();
-        let mut images = self.parts.image.watch();
-        let mut views = self.view.subscribe();
+        let mut images = self.context.image.watch();
+        let mut metadata_updates = self.source_metadata.subscribe();
         let mut seen = self.local_version();
         loop {
-            let view = views.borrow_and_update().clone();
+            let source_metadata = metadata_updates.borrow_and_update().clone();
             let is_fresh = std::mem::replace(&mut seen, self.local_version()) == seen;
-            let planned = view.as_ref().map(|view| self.plan(view, is_fresh)).unwrap_or_default();
+            let planned = source_metadata
+                .as_ref()
+                .map(|source_metadata| self.plan(source_metadata, is_fresh))
+                .unwrap_or_default();
             fetchers.retain(|route, _| planned.contains_key(route));
             let leaders: Vec<NodeId> = planned.keys().map(|route| route.leader).collect();
-            for (route, (view, partitions)) in planned {
+            for (route, (source_metadata, partitions)) in planned {
                 let (sender, _) = fetchers.entry(route.clone()).or_insert_with(|| {
                     let (sender, jobs) = watch::channel(Jobs::default());
-                    let fetcher =
-                        Fetcher::new(self.clone(), view.source.clone(), route.leader, &route.address);
+                    let fetcher = Fetcher::new(
+                        self.clone(),
+                        source_metadata.source.clone(),
+                        route.leader,
+                        &route.address,
+                    );
                     (sender, Task::start("mirror-fetcher", fetcher.run(jobs).boxed()))
                 });
-                let of_leader = leaders.iter().filter(|leader| **leader == route.leader).count();
-                let jobs = Jobs { partitions, fetchers: leaders.len(), of_leader };
+                let fetchers_of_leader = leaders.iter().filter(|leader| **leader == route.leader).count();
+                let jobs = Jobs { partitions, fetchers: leaders.len(), fetchers_of_leader };
                 sender.send_if_modified(|old| std::mem::replace(old, jobs) != *old);
             }
             while self.local_version() == seen {
                 tokio::select! {
-                    _ = views.changed() => break,
+                    _ = metadata_updates.changed() => break,
                     _ = images.changed() => {}
                     () = sleep(TICK) => {}
                 }
@@ -72,26 +79,31 @@ impl MirrorLink {
 
     /// Returns a value that changes with the leaders and the configs of this cluster.
     fn local_version(&self) -> (u64, i64, usize) {
-        let image = self.parts.image.get();
-        (self.parts.replicas.generation(), image.configs_offset, image.topics.partition_count())
+        let image = self.context.image.get();
+        (self.context.replicas.generation(), image.configs_offset, image.topics.partition_count())
     }
 
-    /// Returns the jobs by route. `is_fresh` is false if the source's metadata in `view` may be older than a
-    /// local topic, and failures are not reported then.
+    /// Returns the jobs by route. `is_fresh` is false if the source's metadata in `source_metadata` may be
+    /// older than a local topic, and failures are not reported then.
     fn plan(
         &self,
-        view: &Result<Arc<SourceMetadata>, String>,
+        source_metadata: &Result<Arc<SourceMetadata>, String>,
         is_fresh: bool,
     ) -> HashMap<Route, (Arc<SourceMetadata>, Vec<PartitionToMirror>)> {
-        self.led.lock().retain(|_, led| led.replica.view().is_leader);
+        self.led_partitions.lock().retain(|_, led| led.replica.view().is_leader);
         let mut planned = HashMap::<_, (_, Vec<_>)>::new();
         for topic in self.topics().iter().filter(|topic| topic.state == MirrorState::Mirroring) {
             for led in self.led_in(topic) {
-                let view = view.as_ref().map_err(|text| MirrorProblem::Waiting(text.clone()));
-                match view.and_then(|view| Ok((view, job(view, topic, &led)?))) {
-                    Ok((view, (route, job))) => {
-                        planned.entry(route).or_insert_with(|| (view.clone(), Vec::new())).1.push(job)
-                    }
+                let source_metadata =
+                    source_metadata.as_ref().map_err(|text| MirrorProblem::Waiting(text.clone()));
+                match source_metadata
+                    .and_then(|source_metadata| Ok((source_metadata, job(source_metadata, topic, &led)?)))
+                {
+                    Ok((source_metadata, (route, job))) => planned
+                        .entry(route)
+                        .or_insert_with(|| (source_metadata.clone(), Vec::new()))
+                        .1
+                        .push(job),
                     Err(problem) => {
                         self.refresh_requested.notify_one();
                         if is_fresh || !problem.is_failure() {
@@ -107,31 +119,35 @@ impl MirrorLink {
 
 /// Returns the connection and the fetch parameters for a partition, or the reason why it cannot be fetched.
 fn job(
-    view: &SourceMetadata,
+    source_metadata: &SourceMetadata,
     topic: &MirroredTopic,
     led: &Arc<LedPartition>,
 ) -> Result<(Route, PartitionToMirror), MirrorProblem> {
     let index = led.replica.name().partition;
-    let theirs = view.topics.get(&*topic.topic.name).ok_or(MirrorProblem::Missing)?;
-    if topic.is_different_source_topic(theirs.id) {
+    let source_topic = source_metadata.topics.get(&*topic.topic.name).ok_or(MirrorProblem::Missing)?;
+    if topic.is_different_source_topic(source_topic.id) {
         return Err(MirrorProblem::Recreated);
     }
-    let &(leader, source_epoch) = theirs.leaders.get(&index).ok_or(MirrorProblem::Missing)?;
-    let broker = view.brokers.iter().find(|broker| broker.id == leader);
+    let &(leader, source_epoch) = source_topic.leaders.get(&index).ok_or(MirrorProblem::Missing)?;
+    let broker = source_metadata.brokers.iter().find(|broker| broker.id == leader);
     let broker = broker
         .ok_or_else(|| MirrorProblem::Waiting("the partition has no leader at the source".to_owned()))?;
     let configs = led.replica.settings();
-    let terms = CursorParams {
+    let params = CursorParams {
         leader_epoch: led.replica.view().leader_epoch,
         start_epoch: topic.start_epoch,
         tombstone_ms: configs.cleanup_compact.then_some(configs.delete_retention_ms),
-        follows_deletions: configs.cleanup_delete && view.source.settings.follows_deletions(),
+        follows_deletions: configs.cleanup_delete && source_metadata.source.settings.follows_deletions(),
         complete_at: led.complete_at(topic),
         consent: topic.consent(index),
     };
     let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(led.replica.name());
     Ok((
-        Route { leader, address: broker.address.clone(), number: hash % view.source.settings.fetchers },
-        PartitionToMirror { led: led.clone(), terms, source_id: theirs.id, source_epoch },
+        Route {
+            leader,
+            address: broker.address.clone(),
+            number: hash % source_metadata.source.settings.fetchers,
+        },
+        PartitionToMirror { led: led.clone(), params, source_id: source_topic.id, source_epoch },
     ))
 }

@@ -34,7 +34,7 @@ use crate::MirrorContext;
 /// Timeout for a request that makes no progress, and for all attempts of a call together.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a Metadata request to the current [`MetadataBroker`]. After it, any broker is used.
-const TURN_TIMEOUT: Duration = Duration::from_secs(3);
+const METADATA_BROKER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a connection without any packet. It is generous, because a network link between regions stalls
 /// for longer than one within a cluster.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -52,7 +52,7 @@ pub(crate) struct Source {
     /// Creates dedicated connections for the fetchers, because their requests block while they wait for
     /// records.
     pub(crate) fetchers: Connections<NodeId>,
-    turn: Mutex<MetadataBroker>,
+    metadata_broker: Mutex<MetadataBroker>,
 }
 
 /// The source broker that currently receives the Metadata requests. See
@@ -89,18 +89,18 @@ impl SourceMetadata {
     }
 
     async fn confirm_at(&self, broker: NodeId, topics: &BTreeSet<Arc<str>>) -> Result<(), String> {
-        let asked =
+        let request_topics =
             topics.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
         let request = MetadataRequest::default()
-            .with_topics(Some(asked.collect()))
+            .with_topics(Some(request_topics.collect()))
             .with_allow_auto_topic_creation(false);
-        let answer = self
+        let result = self
             .source
             .client
             .once_in_versions(4..=RELIABLE_EPOCHS, Destination::Node(broker), |_| request)
             .await;
         let (version, response) =
-            answer.map_err(|error| format!("cannot reach the source's broker {broker}: {error}"))?;
+            result.map_err(|error| format!("cannot reach the source's broker {broker}: {error}"))?;
         self.leaders(topics).confirm(&self.source.read(version, response).leaders(topics))
     }
 
@@ -118,10 +118,10 @@ impl SourceMetadata {
     /// lists the other brokers, but they no longer list it, so the rotation moves away from it and does not
     /// return.
     pub(crate) fn rotate_metadata_broker(&self) {
-        let mut turn = self.source.turn.lock();
-        let later = self.brokers.iter().find(|broker| Some(broker.id) > turn.broker);
-        turn.broker = later.or(self.brokers.first()).map(|broker| broker.id);
-        turn.is_usable = self.brokers.len() > 1 || turn.is_usable;
+        let mut metadata_broker = self.source.metadata_broker.lock();
+        let later = self.brokers.iter().find(|broker| Some(broker.id) > metadata_broker.broker);
+        metadata_broker.broker = later.or(self.brokers.first()).map(|broker| broker.id);
+        metadata_broker.is_usable = self.brokers.len() > 1 || metadata_broker.is_usable;
     }
 }
 
@@ -135,7 +135,7 @@ pub(crate) struct SourceGroup {
 
 impl Source {
     /// Validates the settings and reads their key stores. No connection is made before the first request.
-    pub(crate) fn open(name: &str, values: &Values, parts: &MirrorContext) -> Result<Arc<Self>, String> {
+    pub(crate) fn open(name: &str, values: &Values, context: &MirrorContext) -> Result<Arc<Self>, String> {
         let settings = block_in_place(|| Settings::parse(values))?;
         // `false` means that these TLS settings only connect, and accept no connections.
         let tls = settings.tls.clone().map(|tls| block_in_place(|| Tls::new("mirror", tls, false)));
@@ -143,8 +143,8 @@ impl Source {
         let auth = settings.auth.clone().map(|auth| {
             SaslAuthenticator::new(
                 Arc::new(auth),
-                SystemCredentials::new(parts.clock.clone()),
-                (parts.random)(),
+                SystemCredentials::new(context.clock.clone()),
+                (context.random)(),
             )
         });
         let peers = PeerOptions {
@@ -155,36 +155,48 @@ impl Source {
             is_optional: true,
             ..PeerOptions::default()
         };
-        let memory = parts.replicas.config().memory.of(MemoryPool::Followers);
+        let memory = context.replicas.config().memory.of(MemoryPool::Followers);
         let fetchers = Connections::new(peers.clone(), memory.min(4 * settings.response_bytes));
         let bootstrap = settings.servers.clone();
         let options = ClientOptions { bootstrap, controllers: false, peers, timeout: TIMEOUT, notice: None };
-        Ok(Arc::new(Self { settings, client: Client::new(options), fetchers, turn: Mutex::default() }))
+        Ok(Arc::new(Self {
+            settings,
+            client: Client::new(options),
+            fetchers,
+            metadata_broker: Mutex::default(),
+        }))
     }
 
     /// Requests the source's metadata. Fails if the cluster id differs from `expected`.
-    pub(crate) async fn view(self: &Arc<Self>, expected: Option<&str>) -> Result<SourceMetadata, String> {
-        let view = self.metadata().await.map_err(|error| format!("cannot reach the source: {error}"))?;
-        if let Some(expected) = expected.filter(|id| **id != view.cluster_id) {
-            self.turn.lock().is_usable = false;
+    pub(crate) async fn verified_metadata(
+        self: &Arc<Self>,
+        expected: Option<&str>,
+    ) -> Result<SourceMetadata, String> {
+        let metadata = self.metadata().await.map_err(|error| format!("cannot reach the source: {error}"))?;
+        if let Some(expected) = expected.filter(|id| **id != metadata.cluster_id) {
+            self.metadata_broker.lock().is_usable = false;
             return Err(format!(
                 "cluster {} answers in place of the source {expected}. Correct bootstrap.servers with --alter",
-                view.cluster_id
+                metadata.cluster_id
             ));
         }
-        self.client.set_nodes(view.brokers.clone());
-        Ok(view)
+        self.client.set_nodes(metadata.brokers.clone());
+        Ok(metadata)
     }
 
     async fn metadata(self: &Arc<Self>) -> Result<SourceMetadata, Error> {
         let request = |_| MetadataRequest::default().with_topics(None);
-        let turn = *self.turn.lock();
-        if let MetadataBroker { broker: Some(broker), is_usable: true } = turn {
-            match self.client.once("Metadata", Destination::Node(broker), TURN_TIMEOUT, request).await {
+        let metadata_broker = *self.metadata_broker.lock();
+        if let MetadataBroker { broker: Some(broker), is_usable: true } = metadata_broker {
+            match self
+                .client
+                .once("Metadata", Destination::Node(broker), METADATA_BROKER_TIMEOUT, request)
+                .await
+            {
                 Ok((version, response)) if !response.brokers.is_empty() => {
                     return Ok(self.read(version, response));
                 }
-                _ => self.turn.lock().is_usable = false,
+                _ => self.metadata_broker.lock().is_usable = false,
             }
         }
         self.client
@@ -276,14 +288,15 @@ impl Source {
         let (_, mut response) = listed.await.map_err(failed)?;
         Error::check(response.error_code, None).map_err(failed)?;
         response.groups.retain(|group| self.settings.selects_group(&group.group_id));
-        let shared = response.groups.extract_if(.., |group| group.group_type.eq_ignore_ascii_case("share"));
-        let shared = shared.map(|group| group.group_id.to_string()).collect();
+        let share_groups =
+            response.groups.extract_if(.., |group| group.group_type.eq_ignore_ascii_case("share"));
+        let share_groups = share_groups.map(|group| group.group_id.to_string()).collect();
         let groups = response.groups.iter().map(|group| SourceGroup {
             id: group.group_id.to_string(),
             coordinator,
             state: group.group_state.to_string(),
         });
-        Ok((groups.collect(), shared))
+        Ok((groups.collect(), share_groups))
     }
 
     /// Returns all committed offsets of a group. With `is_exact`, offsets that are pending in an open

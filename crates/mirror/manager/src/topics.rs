@@ -38,7 +38,7 @@ impl MirrorLink {
     /// Copies topics, configs and ACLs once. Returns the resulting topics, and a note for everything that was
     /// left out.
     pub(crate) async fn copy_topics(&self) -> Status {
-        let _turn = self.topics_lock.lock().await;
+        let _guard = self.topics_lock.lock().await;
         let mut report = self.empty_report();
         if let Err(text) = Box::pin(self.try_copy_topics(&mut report)).await {
             report.notes.insert(Note::error(text));
@@ -49,24 +49,26 @@ impl MirrorLink {
     }
 
     async fn try_copy_topics(&self, report: &mut Status) -> Result<(), String> {
-        let view = self.refresh().await?;
-        let names = self.select(&view, report);
+        let source_metadata = self.refresh().await?;
+        let names = self.select(&source_metadata, report);
         if self.is_stopped() {
             return Ok(());
         }
         // A new topic must not be readable before its ACLs are here.
-        let acl_error = Box::pin(self.copy_acls(&view)).await.err();
+        let acl_error = Box::pin(self.copy_acls(&source_metadata)).await.err();
         let may_create = acl_error.is_none();
         report
             .notes
             .extend(acl_error.map(|text| Note::error(format!("{text}. New topics are skipped until then"))));
-        let configs = view.source.configs(&names).await?;
+        let configs = source_metadata.source.configs(&names).await?;
         let logs = self.merge_other_brokers(self.partition_report(), Action::Describe).await;
-        let image = self.parts.image.get();
+        let image = self.context.image.get();
         let mut changes = Vec::new();
         for (name, configs) in names.into_iter().zip(configs) {
             match configs {
-                Ok(configs) => changes.extend(self.plan_topic(&image, &view, &logs, (name, configs), report)),
+                Ok(configs) => {
+                    changes.extend(self.plan_topic(&image, &source_metadata, &logs, (name, configs), report))
+                }
                 Err(text) => drop(report.notes.insert(Note::of_topic(name, &text))),
             }
         }
@@ -82,19 +84,20 @@ impl MirrorLink {
     }
 
     /// Returns the source's topics that are already mirrored, or that are to be created now.
-    fn select<'a>(&self, view: &'a SourceMetadata, report: &mut Status) -> Vec<&'a str> {
-        let image = self.parts.image.get();
+    fn select<'a>(&self, source_metadata: &'a SourceMetadata, report: &mut Status) -> Vec<&'a str> {
+        let image = self.context.image.get();
         let mut names = Vec::new();
-        for (name, theirs) in &view.topics {
-            let is_selected = view.source.settings.selects_topic(name);
+        for (name, source_topic) in &source_metadata.topics {
+            let is_selected = source_metadata.source.settings.selects_topic(name);
             let owner = TopicMirror::of(image.topic_config(name)).filter(|it| it.state.is_read_only());
             if is_selected && owner.is_none() && image.topic(name).is_some() {
                 report.writable.insert(name.clone());
             }
             match MirroredTopic::find(&image, &self.name, name) {
-                Some(copy) if copy.state == MirrorState::Starting => names.push(name.as_str()),
-                Some(copy)
-                    if copy.state == MirrorState::Mirroring && !copy.is_different_source_topic(theirs.id) =>
+                Some(mirrored) if mirrored.state == MirrorState::Starting => names.push(name.as_str()),
+                Some(mirrored)
+                    if mirrored.state == MirrorState::Mirroring
+                        && !mirrored.is_different_source_topic(source_topic.id) =>
                 {
                     names.push(name.as_str())
                 }
@@ -114,7 +117,7 @@ impl MirrorLink {
             }
         }
         for MirroredTopic { topic, state, .. } in self.topics() {
-            if state == MirrorState::Starting && !view.topics.contains_key(&*topic.name) {
+            if state == MirrorState::Starting && !source_metadata.topics.contains_key(&*topic.name) {
                 let text = "the source has deleted it, or hides it. Cancel the start with --stop";
                 report.notes.insert(Note::of_topic(&topic.name, text));
             }
@@ -127,7 +130,7 @@ impl MirrorLink {
     fn plan_topic(
         &self,
         image: &Image,
-        view: &SourceMetadata,
+        source_metadata: &SourceMetadata,
         logs: &Status,
         (name, configs): (&str, CopiedConfigs),
         report: &mut Status,
@@ -136,20 +139,20 @@ impl MirrorLink {
             let text = format!("this cluster does not accept {}", configs.skipped.join(", ").escape_debug());
             report.notes.insert(Note { is_error: false, ..Note::of_topic(name, &text) });
         }
-        let settings = &view.source.settings;
-        let theirs = &view.topics[name];
-        let Some(copy) = MirroredTopic::find(image, &self.name, name) else {
-            return Some(theirs.creation(name, settings, &configs));
+        let settings = &source_metadata.source.settings;
+        let source_topic = &source_metadata.topics[name];
+        let Some(mirrored) = MirroredTopic::find(image, &self.name, name) else {
+            return Some(source_topic.creation(name, settings, &configs));
         };
-        let update = theirs.update(name, configs.changes(settings, image.topic_config(name)));
+        let update = source_topic.update(name, configs.changes(settings, image.topic_config(name)));
         let leaders = logs.topics.get(name)?;
-        if copy.state == MirrorState::Starting {
+        if mirrored.state == MirrorState::Starting {
             // A formerly writable topic begins to mirror only after all leaders have committed their
             // transaction markers.
             let epoch = leaders.lowest(|it| it.is_sealed.then_some(it.leader_epoch))?;
             return Some(MirrorTopicSpec { sealed_epoch: Some(epoch), ..update });
         }
-        let has_grown = update.partitions > copy.topic.partition_count();
+        let has_grown = update.partitions > mirrored.topic.partition_count();
         let has_changed = has_grown || !update.configs.is_empty();
         // Copy configs only while no partition has a problem, because a shorter retention could delete
         // records that exist only in a failed partition.
@@ -173,10 +176,12 @@ impl MirrorLink {
         self.alter(MirrorChange::CopyTopic(change)).await.err().map(|text| Note::of_topic(&name, &text))
     }
 
-    async fn copy_acls(&self, view: &SourceMetadata) -> Result<(), String> {
-        let Some(wanted) = view.source.acls().await? else { return Ok(()) };
-        self.parts.check_authorizer(wanted.len())?;
-        for change in acls::changes(&wanted, &self.parts.image.get().security.acls, self.mirror.acl_tag) {
+    async fn copy_acls(&self, source_metadata: &SourceMetadata) -> Result<(), String> {
+        let Some(source_acls) = source_metadata.source.acls().await? else { return Ok(()) };
+        self.context.check_authorizer(source_acls.len())?;
+        for change in
+            acls::changes(&source_acls, &self.context.image.get().security.acls, self.mirror.acl_tag)
+        {
             self.alter(change).await.map_err(|text| format!("cannot copy the ACLs: {text}"))?;
         }
         Ok(())

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::{
     CallError, Error, Node,
-    retries::{NOTICE_AFTER, Retries, waiting},
+    retries::{NOTICE_AFTER, Retries, waiting_message},
 };
 
 /// APIs whose responses even a healthy node delays, because it waits for records or for other members of a
@@ -63,7 +63,7 @@ pub struct Client {
     /// True if the client connects to controllers only.
     pub(crate) controllers: bool,
     /// Number of requests that got no response.
-    failed: AtomicUsize,
+    unanswered_requests: AtomicUsize,
     /// True once a slow request has been reported. Only the first is reported, because many can be waiting at
     /// once.
     was_slow: AtomicBool,
@@ -131,34 +131,34 @@ impl Client {
             request_timeout: peers.request_timeout,
             connections: Connections::new(peers, if keeps_buffers { KEPT_BUFFERS } else { 0 }),
             addresses,
-            failed: AtomicUsize::new(0),
+            unanswered_requests: AtomicUsize::new(0),
             was_slow: AtomicBool::new(false),
             round_robin: AtomicUsize::new(0),
             nodes: Mutex::default(),
         }
     }
 
-    /// Sends a request and evaluates its response, with retries. `request` and `answer` receive the API
+    /// Sends a request and evaluates its response, with retries. `request` and `on_response` receive the API
     /// version, which is the newest that both sides support. `name` is the name of the call in Kafka's admin
     /// client, and appears in error messages.
     ///
     /// # Errors
-    /// The error of `answer`, or the reason why there is no response. Retriable errors are only returned
+    /// The error of `on_response`, or the reason why there is no response. Retriable errors are only returned
     /// after [`ClientOptions::timeout`].
     pub async fn call<R: Request<Response: ErrorCodes>, T, E: CallError>(
         &self,
         name: &str,
         to: Destination<'_>,
         request: impl Fn(i16) -> R + Sync,
-        mut answer: impl FnMut(i16, R::Response) -> Result<T, E>,
+        mut on_response: impl FnMut(i16, R::Response) -> Result<T, E>,
     ) -> Result<T, E> {
         let mut retries = Retries::new(name, self.timeout, self.notice);
         loop {
             if let Some(response) = self.attempt(&mut retries, to, AnyRequest::new(&request)).await? {
                 let (version, response) = self.decode::<R>(name, response)?;
-                match answer(version, response) {
+                match on_response(version, response) {
                     Ok(value) => return Ok(value),
-                    Err(error) => retries.after(error)?,
+                    Err(error) => retries.on_error(error)?,
                 }
             }
         }
@@ -175,7 +175,7 @@ impl Client {
             retries.pause().await;
             match self.exchange(versions(request.key), retries.name, to, retries.left(), request).await {
                 Ok(response) => Ok(Some(response)),
-                Err(error) => retries.after(error).map(|()| None),
+                Err(error) => retries.on_error(error).map(|()| None),
             }
         })
     }
@@ -192,7 +192,7 @@ impl Client {
         loop {
             match attempt(retries.left()).await {
                 Ok(value) => return Ok(value),
-                Err(error) => retries.after(error)?,
+                Err(error) => retries.on_error(error)?,
             }
             retries.pause().await;
         }
@@ -237,10 +237,10 @@ impl Client {
         request: R,
     ) -> Result<R::Response, Error> {
         Box::pin(self.retry(async |_| {
-            let (_, answer) = self.once_in_versions(version..=version, to, |_| request.clone()).await?;
+            let (_, response) = self.once_in_versions(version..=version, to, |_| request.clone()).await?;
             let mut error = 0;
-            answer.error_codes(version, &mut |code| error = if error == 0 { code } else { error });
-            Error::check(error, None).map(|()| answer)
+            response.error_codes(version, &mut |code| error = if error == 0 { code } else { error });
+            Error::check(error, None).map(|()| response)
         }))
         .await
     }
@@ -250,7 +250,7 @@ impl Client {
         name: &str,
         (peer, response): Response,
     ) -> Result<(i16, R::Response), Error> {
-        peer.decode::<R>(response).map_err(|error| self.unanswered(name, &peer, error))
+        peer.decode::<R>(response).map_err(|error| self.convert_peer_error(name, &peer, error))
     }
 
     /// Sends a request once, in one of these versions.
@@ -264,26 +264,26 @@ impl Client {
     ) -> BoxFuture<'a, Result<Response, Error>> {
         Box::pin(async move {
             let key = request.key;
-            let turn = self.round_robin.load(Ordering::Relaxed);
+            let round_robin = self.round_robin.load(Ordering::Relaxed);
             let peer = self.peer(to).await?;
             let peer = peer.ok_or_else(|| Error::UnknownNode { call: name.to_owned(), id: to.id() })?;
-            let mut asked = peer.exchange(left.min(self.request_timeout), versions, request);
-            let answer = if self.notice.is_none() || LONG_POLLS.contains(&key) {
-                asked.await
-            } else if let Ok(answer) = timeout(NOTICE_AFTER, &mut asked).await {
-                answer
+            let mut pending = peer.exchange(left.min(self.request_timeout), versions, request);
+            let result = if self.notice.is_none() || LONG_POLLS.contains(&key) {
+                pending.await
+            } else if let Ok(result) = timeout(NOTICE_AFTER, &mut pending).await {
+                result
             } else {
                 self.report_slow(name, &peer, left.saturating_sub(NOTICE_AFTER));
-                asked.await
+                pending.await
             };
             let response =
-                answer.map_err(|error| self.unanswered(name, &peer, error)).inspect_err(|error| {
+                result.map_err(|error| self.convert_peer_error(name, &peer, error)).inspect_err(|error| {
                     // Move on to the next node even if this one was addressed by id, because a self-fenced
                     // broker refuses records and its metadata is stale.
-                    let has_turn = matches!(to, Destination::Any | Destination::Controller)
+                    let is_round_robin_node = matches!(to, Destination::Any | Destination::Controller)
                         || self.any_peer().is_some_and(|any| any.address() == peer.address());
-                    if matches!(error, Error::Unreachable { .. }) && has_turn {
-                        self.round_robin.fetch_max(turn + 1, Ordering::Relaxed);
+                    if matches!(error, Error::Unreachable { .. }) && is_round_robin_node {
+                        self.round_robin.fetch_max(round_robin + 1, Ordering::Relaxed);
                     }
                 })?;
             Ok((peer.clone(), response))
@@ -297,12 +297,12 @@ impl Client {
             && !self.was_slow.swap(true, Ordering::Relaxed)
         {
             let (host, port) = peer.address();
-            notice(&waiting(name, left, Some(format!("{host}:{port} has not answered yet"))));
+            notice(&waiting_message(name, left, Some(format!("{host}:{port} has not answered yet"))));
         }
     }
 
     /// Returns the error for a request without a response.
-    fn unanswered(&self, name: &str, peer: &Peer, error: PeerError) -> Error {
+    fn convert_peer_error(&self, name: &str, peer: &Peer, error: PeerError) -> Error {
         let (host, port) = peer.address();
         let address = format!("{host}:{port}");
         match error {
@@ -313,7 +313,7 @@ impl Client {
             | PeerError::WrongNode(_)
             | PeerError::Disconnected
             | PeerError::TimedOut => {
-                if self.failed.fetch_add(1, Ordering::Relaxed) < self.bootstrap.len()
+                if self.unanswered_requests.fetch_add(1, Ordering::Relaxed) < self.bootstrap.len()
                     && let Some(notice) = self.notice
                 {
                     notice(&format!("{address}: {error}. Trying again."));
@@ -381,12 +381,13 @@ impl Client {
         if let Some(addresses) = &self.addresses {
             return addresses(id).map(|(host, port)| Some(self.connections.to(id, expected, &host, port)));
         }
-        let known = |id| self.nodes.lock().iter().find(|node| node.id == id).map(|node| node.address.clone());
-        let address = match known(id) {
+        let cached_address =
+            |id| self.nodes.lock().iter().find(|node| node.id == id).map(|node| node.address.clone());
+        let address = match cached_address(id) {
             Some(address) => Some(address),
             None => {
                 self.cluster().await?;
-                known(id)
+                cached_address(id)
             }
         };
         Ok(address.map(|(host, port)| self.connections.to(id, expected, &host, port)))

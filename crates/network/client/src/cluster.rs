@@ -55,7 +55,8 @@ impl Client {
     /// The cluster's error.
     pub async fn cluster(&self) -> Result<Cluster, Error> {
         let request = |version| self.describe_cluster(version, false);
-        self.call("describeCluster", Destination::Any, request, |_, answer| self.learn(answer)).await
+        self.call("describeCluster", Destination::Any, request, |_, response| self.cache_cluster(response))
+            .await
     }
 
     /// Like [`cluster`](Self::cluster), but includes fenced brokers.
@@ -64,7 +65,8 @@ impl Client {
     /// The cluster's error.
     pub async fn cluster_with_fenced(&self) -> Result<Cluster, Error> {
         let request = |version| self.describe_cluster(version, true);
-        self.call("describeCluster", Destination::Any, request, |_, answer| self.learn(answer)).await
+        self.call("describeCluster", Destination::Any, request, |_, response| self.cache_cluster(response))
+            .await
     }
 
     /// Like [`cluster`](Self::cluster), but tries each bootstrap server only once.
@@ -78,7 +80,7 @@ impl Client {
             left = left.saturating_sub(1);
             match self.once("describeCluster", Destination::Any, self.request_timeout, request).await {
                 Err(_) if left > 0 => {}
-                answer => return self.learn(answer?.1),
+                response => return self.cache_cluster(response?.1),
             }
         }
     }
@@ -100,15 +102,15 @@ impl Client {
                 DescribeQuorumRequest::default()
                     .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])])
             };
-            self.call("describeMetadataQuorum", Destination::Controller, request, |_, mut answer| {
-                Error::check(answer.error_code, answer.error_message.as_deref())?;
+            self.call("describeMetadataQuorum", Destination::Controller, request, |_, mut response| {
+                Error::check(response.error_code, response.error_message.as_deref())?;
                 let missing =
                     || Error::from_code(ErrorCode::LEADER_NOT_AVAILABLE, Some("The quorum has no leader."));
                 let state =
-                    answer.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or_else(missing)?;
+                    response.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or_else(missing)?;
                 Error::check(state.error_code, state.error_message.as_deref())?;
                 let leader = state.current_voters.iter().find(|voter| voter.replica_id == state.leader_id);
-                Ok(Quorum { leader: leader.cloned().ok_or_else(missing)?, state, nodes: answer.nodes })
+                Ok(Quorum { leader: leader.cloned().ok_or_else(missing)?, state, nodes: response.nodes })
             })
             .await
         })
@@ -120,8 +122,8 @@ impl Client {
     /// The broker is not registered, or another error of the cluster.
     pub async fn unregister_broker(&self, id: NodeId) -> Result<(), Error> {
         let request = |_| UnregisterBrokerRequest::default().with_broker_id(id.into());
-        self.call("unregisterBroker", Destination::Controller, request, |_, answer| {
-            Error::check(answer.error_code, answer.error_message.as_deref())
+        self.call("unregisterBroker", Destination::Controller, request, |_, response| {
+            Error::check(response.error_code, response.error_message.as_deref())
         })
         .await
     }
@@ -133,16 +135,16 @@ impl Client {
     }
 
     /// Converts the response, and caches its addresses for later requests.
-    fn learn(&self, answer: DescribeClusterResponse) -> Result<Cluster, Error> {
-        Error::check(answer.error_code, answer.error_message.as_deref())?;
+    fn cache_cluster(&self, response: DescribeClusterResponse) -> Result<Cluster, Error> {
+        Error::check(response.error_code, response.error_message.as_deref())?;
         let node = |node: &DescribeClusterBroker| Node {
             id: node.broker_id.0,
             address: (node.host.as_str().into(), u16::try_from(node.port).unwrap_or(0)),
             rack: node.rack.as_ref().map(ToString::to_string),
             fenced: node.is_fenced,
         };
-        let nodes: Vec<Node> = answer.brokers.iter().map(node).collect();
+        let nodes: Vec<Node> = response.brokers.iter().map(node).collect();
         self.nodes.lock().clone_from(&nodes);
-        Ok(Cluster { id: answer.cluster_id.to_string(), controller: answer.controller_id.0, nodes })
+        Ok(Cluster { id: response.cluster_id.to_string(), controller: response.controller_id.0, nodes })
     }
 }

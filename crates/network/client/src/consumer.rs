@@ -97,7 +97,7 @@ impl<'a> Consumer<'a> {
 
     /// Sends a fetch to each leader that has none in flight, and returns the next response. This method is
     /// cancel safe.
-    pub async fn fetched(&mut self) -> LeaderFetchResult {
+    pub async fn next_response(&mut self) -> LeaderFetchResult {
         for (&id, partitions) in &self.leaders {
             if !self.busy.contains(&id) {
                 let from = partitions.iter().map(|at| Position::new(at.clone(), self.positions[at]));
@@ -124,7 +124,7 @@ impl<'a> Consumer<'a> {
         each: &mut dyn FnMut(&TopicPartition, FetchedRecord<'_>) -> bool,
     ) -> Result<(), Error> {
         self.busy.retain(|busy| *busy != leader);
-        for (at, data) in result.or_else(|error| self.failed(error).map(|()| Vec::new()))? {
+        for (at, data) in result.or_else(|error| self.on_fetch_error(error).map(|()| Vec::new()))? {
             let Some(position) = self.positions.get_mut(&at) else { continue };
             match ErrorCode(data.error_code) {
                 ErrorCode::NONE => {
@@ -143,14 +143,14 @@ impl<'a> Consumer<'a> {
                     }
                 }
                 ErrorCode::OFFSET_OUT_OF_RANGE => self.out_of_range.push(at),
-                code => self.failed(Error::from_code(code, None).retriable_if_temporary())?,
+                code => self.on_fetch_error(Error::from_code(code, None).retriable_if_temporary())?,
             }
         }
         Ok(())
     }
 
     /// Schedules a new lookup of the leaders. Returns the error only if it is not retriable.
-    fn failed(&mut self, error: Error) -> Result<(), Error> {
+    fn on_fetch_error(&mut self, error: Error) -> Result<(), Error> {
         self.needs_leaders = true;
         if error.is_retriable() { Ok(()) } else { Err(error) }
     }
@@ -171,8 +171,8 @@ impl<'a> Consumer<'a> {
                 sleep(PAUSE).await;
             }
             for (at, offset) in attempt(self.reset(&out_of_range)).await? {
-                if let Some(wanted) = self.positions.insert(at.clone(), offset) {
-                    on_reset(&at, wanted, offset);
+                if let Some(old_offset) = self.positions.insert(at.clone(), offset) {
+                    on_reset(&at, old_offset, offset);
                 }
             }
             if take(&mut self.needs_leaders) { attempt(self.find_leaders()).await } else { Ok(()) }

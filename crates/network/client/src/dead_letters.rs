@@ -110,16 +110,16 @@ pub struct DeadLetters<'a> {
     targets: BTreeSet<Arc<str>>,
     ends: Vec<i64>,
     /// The offset ranges of the dead letter topic to work on, in order.
-    chosen: Vec<(TopicPartition, Range<i64>)>,
+    selected_ranges: Vec<(TopicPartition, Range<i64>)>,
     trusts_offsets: bool,
     progress: Progress<'a>,
 }
 
 impl<'a> DeadLetters<'a> {
     /// Looks up the topic, its offsets and the progress. Changes nothing.
-    pub async fn open(access: ReadContext<'a>, choice: DeadLetterFilter) -> Result<Self, ResendError> {
-        let DeadLetterFilter { group, topic, only, include_handled, trusts_offsets, ends } = choice;
-        let client = access.client;
+    pub async fn open(context: ReadContext<'a>, filter: DeadLetterFilter) -> Result<Self, ResendError> {
+        let DeadLetterFilter { group, topic, only, include_handled, trusts_offsets, ends } = filter;
+        let client = context.client;
         let topic = match topic {
             Some(topic) => topic,
             None => configured_topic(client, &group).await?,
@@ -128,28 +128,29 @@ impl<'a> DeadLetters<'a> {
         if let Some(index) = only.partitions().find(|index| *index as usize >= progress.partitions.len()) {
             return Err(ResendError::NoPartition(TopicPartition::new(topic.as_str(), index)));
         }
-        let read =
+        let share_partitions =
             client.share_partitions(&group).await.map_err(cannot(format!("describe group {group}")))?;
-        if read.is_empty() {
+        if share_partitions.is_empty() {
             return Err(ResendError::NoTargets(group));
         }
-        let targets = read.into_keys().map(|at| at.topic).filter(|name| **name != *topic).collect();
-        let mut chosen = Vec::new();
+        let targets =
+            share_partitions.into_keys().map(|at| at.topic).filter(|name| **name != *topic).collect();
+        let mut selected_ranges = Vec::new();
         let ends =
             ends.unwrap_or_else(|| progress.partitions.values().map(|part| part.offsets.end).collect());
         for ((at, part), end) in progress.partitions.iter().zip(&ends) {
-            for wanted in only.within(at.partition, part.offsets.start..part.offsets.end.min(*end)) {
-                let parts = if include_handled { vec![wanted] } else { part.handled.gaps(wanted) };
-                chosen.extend(parts.into_iter().map(|part| (at.clone(), part)));
+            for selected in only.within(at.partition, part.offsets.start..part.offsets.end.min(*end)) {
+                let ranges = if include_handled { vec![selected] } else { part.handled.gaps(selected) };
+                selected_ranges.extend(ranges.into_iter().map(|part| (at.clone(), part)));
             }
         }
         Ok(Self {
-            reader: Reader::new(access),
+            reader: Reader::new(context),
             group,
             topic,
             targets,
             ends,
-            chosen,
+            selected_ranges,
             trusts_offsets,
             progress,
         })
@@ -174,14 +175,14 @@ impl<'a> DeadLetters<'a> {
     ) -> Result<DeadLetterCounts, ResendError> {
         let mut count = DeadLetterCounts::default();
         let mut bytes = 0;
-        for (at, mut offsets) in self.chosen.clone() {
+        for (at, mut offsets) in self.selected_ranges.clone() {
             while !offsets.is_empty() && bytes < max_bytes {
-                let mut note = |seen: ScannedRecord<'_>| {
+                let mut count_record = |scanned: ScannedRecord<'_>| {
                     if bytes >= max_bytes {
                         return false;
                     }
-                    bytes += seen.bytes;
-                    match seen.record.map(|record| (record, Origin::of(&record))) {
+                    bytes += scanned.bytes;
+                    match scanned.record.map(|record| (record, Origin::of(&record))) {
                         None => count.not_resendable += 1,
                         Some((record, Some(origin))) if origin.group == self.group => {
                             match self.targets.get(origin.topic) {
@@ -194,7 +195,7 @@ impl<'a> DeadLetters<'a> {
                     }
                     true
                 };
-                if !self.reader.step(&at, &mut offsets, true, &mut note).await? {
+                if !self.reader.step(&at, &mut offsets, true, &mut count_record).await? {
                     break;
                 }
             }
@@ -207,7 +208,8 @@ impl<'a> DeadLetters<'a> {
 
     /// Marks the dead letters as handled without resending them. They stay in their topic.
     pub async fn discard(&mut self) -> Result<(), ResendError> {
-        let ends: BTreeMap<_, _> = self.chosen.iter().map(|(at, offsets)| (at, offsets.end)).collect();
+        let ends: BTreeMap<_, _> =
+            self.selected_ranges.iter().map(|(at, offsets)| (at, offsets.end)).collect();
         for (at, end) in ends {
             // Read the last selected offset with `read_committed`, to check that no open transaction hides
             // records.
@@ -215,10 +217,10 @@ impl<'a> DeadLetters<'a> {
                 return Err(ResendError::Hidden(at.clone()));
             }
         }
-        for (at, offsets) in &self.chosen {
+        for (at, offsets) in &self.selected_ranges {
             self.progress.set(at, self.progress.with(at, offsets.clone())?);
         }
-        if self.chosen.is_empty() {
+        if self.selected_ranges.is_empty() {
             return Ok(());
         }
         let stored = match self.progress.lock().await {
@@ -234,8 +236,8 @@ impl Client {
     /// Returns the number of offsets in `topic` that were neither resent nor discarded for a share group. It
     /// reads no records, so dead letters of other groups in the same topic are counted too.
     pub async fn waiting_dead_letters(&self, group: &str, topic: &str) -> Result<i64, ResendError> {
-        let parts = Progress::read(self, group, topic).await?.partitions;
-        let gaps = parts.into_values().flat_map(|part| part.handled.gaps(part.offsets));
+        let partitions = Progress::read(self, group, topic).await?.partitions;
+        let gaps = partitions.into_values().flat_map(|part| part.handled.gaps(part.offsets));
         Ok(gaps.map(|gap| gap.end - gap.start).sum())
     }
 }

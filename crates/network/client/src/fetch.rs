@@ -14,8 +14,8 @@ use ottla_records::{Batch, BatchError, Entry, RecordView, batches_lenient};
 use ottla_types::{NodeId, TopicId, TopicPartition};
 
 use crate::{
-    Client, Destination, Error, aborted::AbortedTransactions, client::TOPIC_ID_VERSION, skipped::too_large,
-    topic_name,
+    Client, Destination, Error, aborted::AbortedTransactions, client::TOPIC_ID_VERSION,
+    skipped::report_too_large, topic_name,
 };
 
 /// Timeout of a fetch, unless the client's request timeout is shorter.
@@ -74,16 +74,18 @@ impl Client {
                 self.exchange(versions, "fetch", Destination::Node(leader), TIMEOUT, request).await?;
             let (_, answer) = self.decode::<FetchRequest>("fetch", response)?;
             Error::check(answer.error_code, None)?;
-            let mut found = Vec::new();
+            let mut partitions = Vec::new();
             for topic in answer.responses {
                 let id = Some(TopicId(topic.topic_id));
-                let is_asked = |one: &&Position| one.topic_id == id || *one.at.topic == *topic.topic.as_str();
-                let Some(asked) = from.iter().find(is_asked) else { continue };
+                let is_same_topic =
+                    |one: &&Position| one.topic_id == id || *one.at.topic == *topic.topic.as_str();
+                let Some(asked) = from.iter().find(is_same_topic) else { continue };
                 for data in topic.partitions {
-                    found.push((TopicPartition::new(asked.at.topic.clone(), data.partition_index), data));
+                    partitions
+                        .push((TopicPartition::new(asked.at.topic.clone(), data.partition_index), data));
                 }
             }
-            Ok(found)
+            Ok(partitions)
         })
     }
 }
@@ -139,8 +141,8 @@ pub fn read_records(
     each: &mut dyn FnMut(FetchedRecord<'_>) -> bool,
 ) -> Result<bool, BatchError> {
     let mut is_too_large = false;
-    let goes_on =
-        scan_records(batches, aborted, hides_aborted, record_limit, offsets, &mut |found| match found {
+    let should_continue =
+        scan_records(batches, aborted, hides_aborted, record_limit, offsets, &mut |item| match item {
             ScanItem::Record(one) => each(one),
             ScanItem::Earlier { .. } => true,
             ScanItem::TooLarge { .. } => {
@@ -148,7 +150,7 @@ pub fn read_records(
                 false
             }
         })?;
-    if is_too_large { Err(BatchError::TooLarge { limit: record_limit as u64 }) } else { Ok(goes_on) }
+    if is_too_large { Err(BatchError::TooLarge { limit: record_limit as u64 }) } else { Ok(should_continue) }
 }
 
 /// An item that [`scan_records`] reports. `bytes` is the decompressed size, as far as it is known.
@@ -181,12 +183,14 @@ pub fn scan_records(
         batch.verify_crc()?;
         let is_aborted = aborted.is_aborted(batch)?;
         let is_hidden = batch.header.is_control() || (is_aborted && hides_aborted);
-        let goes_on = is_hidden
+        let should_continue = is_hidden
             || match scan_batch(batch, is_aborted, record_limit, offsets, each) {
-                Err(BatchError::TooLarge { .. }) => too_large(&batch.header, record_limit, offsets, each),
+                Err(BatchError::TooLarge { .. }) => {
+                    report_too_large(&batch.header, record_limit, offsets, each)
+                }
                 scanned => scanned?,
             };
-        if !goes_on {
+        if !should_continue {
             return Ok(false);
         }
         offsets.start = offsets.start.max(batch.header.next_offset());
@@ -206,7 +210,7 @@ fn scan_batch(
 ) -> Result<bool, BatchError> {
     let mut records = batch.records_up_to(record_limit)?;
     while !offsets.is_empty() {
-        let (offset, bytes, found) = match records.skip_large()? {
+        let (offset, bytes, item) = match records.skip_large()? {
             Some(Entry { offset, timestamp, size: bytes, .. }) => {
                 (offset, bytes, ScanItem::TooLarge { offset, timestamp, bytes })
             }
@@ -221,7 +225,7 @@ fn scan_batch(
         // A batch can begin before the wanted offset.
         let is_wanted = offset >= offsets.start;
         offsets.start = offsets.start.max(offset);
-        if !each(if is_wanted { found } else { ScanItem::Earlier { bytes } }) {
+        if !each(if is_wanted { item } else { ScanItem::Earlier { bytes } }) {
             return Ok(false);
         }
         offsets.start += i64::from(is_wanted);

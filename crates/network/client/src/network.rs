@@ -20,9 +20,9 @@ impl Client {
     pub fn network<'a>(&'a self, brokers: &'a [Node]) -> BoxFuture<'a, Vec<NodeView>> {
         Box::pin(async move {
             // Query fenced brokers too, because they may be alive but isolated.
-            let answers = join_all(brokers.iter().map(|broker| self.views_of(broker))).await;
+            let responses = join_all(brokers.iter().map(|broker| self.views_of(broker))).await;
             let mut views = BTreeMap::new();
-            views.extend(answers.into_iter().flatten().flatten().map(|view| (view.id, view)));
+            views.extend(responses.into_iter().flatten().flatten().map(|view| (view.id, view)));
             views.into_values().collect()
         })
     }
@@ -31,8 +31,8 @@ impl Client {
         // Use a separate connection, because the shared one may be blocked by a request that waits for a
         // controller.
         let peer = self.separate(&broker.address);
-        let asked = peer.request(0..=0, |_| OttlaNetworkRequest::default());
-        let (_, answer) = timeout(VIEW_TIMEOUT, asked).await.ok()?.ok()?;
-        serde_json::from_slice(&answer.views).ok()
+        let request = peer.request(0..=0, |_| OttlaNetworkRequest::default());
+        let (_, response) = timeout(VIEW_TIMEOUT, request).await.ok()?.ok()?;
+        serde_json::from_slice(&response.views).ok()
     }
 }

@@ -19,8 +19,8 @@ impl Client {
         timeout: Duration,
     ) -> BoxFuture<'a, Option<Report>> {
         Box::pin(async move {
-            let (_, answer) = self.once("report", to, timeout, |_| request).await.ok()?;
-            serde_json::from_slice(&answer.report).ok()
+            let (_, response) = self.once("report", to, timeout, |_| request).await.ok()?;
+            serde_json::from_slice(&response.report).ok()
         })
     }
 

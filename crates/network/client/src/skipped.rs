@@ -26,19 +26,19 @@ pub fn scan_skipped(
     // Skip the whole batch only if it accounts for the size of the response. A smaller batch may be readable.
     let is_cause =
         |header: &BatchHeader| header.size_in_bytes() + head.len() >= bytes && header.next_offset() > offset;
-    let (goes_on, next) = match first_header(head).filter(is_cause) {
-        Some(header) => (too_large(&header, bytes, offsets, each), header.next_offset()),
+    let (should_continue, next) = match first_header(head).filter(is_cause) {
+        Some(header) => (report_too_large(&header, bytes, offsets, each), header.next_offset()),
         None => (each(ScanItem::TooLarge { offset, timestamp: NO_TIMESTAMP, bytes }), offset + 1),
     };
-    if goes_on {
+    if should_continue {
         offsets.start = next;
     }
-    goes_on
+    should_continue
 }
 
 /// Reports each offset of a batch that is within `offsets` as too large. The `bytes` that the attempt cost
 /// are divided among the batch's offsets.
-pub(crate) fn too_large(
+pub(crate) fn report_too_large(
     header: &BatchHeader,
     bytes: usize,
     offsets: &mut Range<i64>,

@@ -41,19 +41,19 @@ impl SiteAuthenticator {
         remote: &RemoteClient,
     ) -> Result<Principal, AuthError> {
         let header = request.headers.get(AUTHORIZATION);
-        let visit = request.extensions.get::<ConnectionAuthCache>().cloned().unwrap_or_default();
+        let cache = request.extensions.get::<ConnectionAuthCache>().cloned().unwrap_or_default();
         let is_same =
             |it: &CachedAuthentication| it.header.as_ref() == header && it.certified == remote.certified;
-        let before = visit.0.lock().take().filter(is_same);
-        let known = match before {
-            Some(known) if known.checked.elapsed() < RECHECK => known,
-            Some(known) if known.auth.as_ref().is_some_and(|auth| self.is_current(auth, remote)) => {
-                CachedAuthentication { checked: Instant::now(), ..known }
+        let before = cache.0.lock().take().filter(is_same);
+        let cached = match before {
+            Some(cached) if cached.checked.elapsed() < RECHECK => cached,
+            Some(cached) if cached.auth.as_ref().is_some_and(|auth| self.is_current(auth, remote)) => {
+                CachedAuthentication { checked: Instant::now(), ..cached }
             }
             _ => self.identify(header, remote).await?,
         };
-        let user = known.user.clone();
-        *visit.0.lock() = Some(known);
+        let user = cached.user.clone();
+        *cache.0.lock() = Some(cached);
         Ok(user)
     }
 
@@ -103,8 +103,8 @@ pub fn with_password_cache(check: CheckPassword) -> CheckPassword {
             return check(listener, name, password);
         }
         let key = (listener.to_owned(), name.to_owned(), Sha256::digest(password).into());
-        let known = accepted.lock().remove(&key).filter(|auth| (auth.has_credential)());
-        let auth = known.or_else(|| check(listener, name, password).map(Arc::new))?;
+        let cached = accepted.lock().remove(&key).filter(|auth| (auth.has_credential)());
+        let auth = cached.or_else(|| check(listener, name, password).map(Arc::new))?;
         let mut accepted = accepted.lock();
         if accepted.len() >= MAX_PASSWORDS {
             accepted.clear();

@@ -62,12 +62,12 @@ pub struct SiteAuthenticator {
     image: Arc<ImageCell>,
     clock: Arc<dyn Clock>,
     check: CheckPassword,
-    guesses: Mutex<PasswordLimiter>,
+    limiter: Mutex<PasswordLimiter>,
     /// Serializes password checks, so that parallel attempts cannot exceed the rate limits.
-    turn: Arc<Semaphore>,
-    lines: PasswordQueues,
+    check_permit: Arc<Semaphore>,
+    queues: PasswordQueues,
     /// The secret hash key for [`priority_token`](Self::priority_token).
-    marks: RandomState,
+    priority_key: RandomState,
 }
 
 impl SiteAuthenticator {
@@ -79,17 +79,17 @@ impl SiteAuthenticator {
         clock: Arc<dyn Clock>,
         check: CheckPassword,
     ) -> Arc<Self> {
-        let turn = Semaphore::new(1).into();
+        let check_permit = Semaphore::new(1).into();
         Arc::new(Self {
             site,
             configs,
             image,
             clock,
             check,
-            guesses: Mutex::default(),
-            turn,
-            lines: PasswordQueues::default(),
-            marks: RandomState::new(),
+            limiter: Mutex::default(),
+            check_permit,
+            queues: PasswordQueues::default(),
+            priority_key: RandomState::new(),
         })
     }
 
@@ -111,13 +111,13 @@ impl SiteAuthenticator {
     /// No method is available. The error explains in full sentences why, and how to fix it.
     pub fn auth_methods(&self) -> Result<Vec<AuthMethod>, String> {
         let config = self.configs.borrow().clone();
-        self.site.entrances(&config, &self.image.get())
+        self.site.auth_methods(&config, &self.image.get())
     }
 
     /// Returns the user of a client that needs no password, because the site is open or the client has a
     /// certificate.
     pub fn user_without_password(&self, remote: &RemoteClient) -> Option<Principal> {
-        self.auth_methods().ok()?.iter().find_map(|entrance| match entrance {
+        self.auth_methods().ok()?.iter().find_map(|method| match method {
             AuthMethod::Open => Some(Principal::anonymous()),
             AuthMethod::Certificate => remote.certified.clone(),
             AuthMethod::Password { .. } => None,
@@ -126,7 +126,7 @@ impl SiteAuthenticator {
 
     /// Returns the Kafka listeners whose passwords this client may use.
     pub fn password_listeners(&self, remote: &RemoteClient) -> Vec<String> {
-        let usable = |entrance| match entrance {
+        let usable = |method| match method {
             AuthMethod::Password { needs_certificate: true, .. } if remote.certified.is_none() => None,
             AuthMethod::Password { listener, .. } => Some(listener),
             AuthMethod::Open | AuthMethod::Certificate => None,
@@ -139,15 +139,15 @@ impl SiteAuthenticator {
         self.password_listeners(remote).contains(&auth.listener) && (auth.has_credential)()
     }
 
-    /// Checks a name and a password. With an empty name, the password is an OAuth token. `mark` is the
-    /// browser's [priority token](Self::priority_token), or empty.
+    /// Checks a name and a password. With an empty name, the password is an OAuth token. `priority_token` is
+    /// the browser's [priority token](Self::priority_token), or empty.
     ///
     /// # Errors
     /// The reason for the refusal.
     pub async fn authenticate(
         self: Arc<Self>,
         remote: &RemoteClient,
-        mark: &str,
+        priority_token: &str,
         name: String,
         password: String,
     ) -> Result<Authenticated, AuthError> {
@@ -156,18 +156,21 @@ impl SiteAuthenticator {
             return Err(AuthError::NoPasswords);
         }
         let from = source_prefix(remote.address.ip());
-        let mark = mark.parse().ok().filter(|mark| *mark == self.priority_token(&name));
-        let _first_in_line = self.lines.enter(remote, mark).await;
-        let turn = self.turn.clone().acquire_owned().await;
-        let delay = self.guesses.lock().delay_ms(&name, from, self.clock.ticks());
+        let priority_token = priority_token
+            .parse()
+            .ok()
+            .filter(|priority_token| *priority_token == self.priority_token(&name));
+        let _first_in_line = self.queues.enter(remote, priority_token).await;
+        let check_permit = self.check_permit.clone().acquire_owned().await;
+        let delay = self.limiter.lock().delay_ms(&name, from, self.clock.ticks());
         sleep(millis(delay.ok_or(AuthError::TooMany)?)).await;
         // The blocking task holds the permit and counts the failure, even if the client disconnects.
         let checked = spawn_blocking(move || {
-            let _turn = turn;
+            let _check_permit = check_permit;
             let check = |listener: &String| (self.check)(listener, &name, &password);
             let auth = if password.len() > MAX_PASSWORD { None } else { listeners.iter().find_map(check) };
             if auth.is_none() {
-                self.guesses.lock().add_failure(&name, from, self.clock.ticks());
+                self.limiter.lock().add_failure(&name, from, self.clock.ticks());
             }
             auth
         });
@@ -177,7 +180,7 @@ impl SiteAuthenticator {
     /// Returns a token for a browser that has logged in with this name. With it, the next login of that name
     /// gets its own queue instead of waiting behind unknown clients. It is valid until this process exits.
     pub fn priority_token(&self, name: &str) -> u64 {
-        self.marks.hash_one(name)
+        self.priority_key.hash_one(name)
     }
 }
 
@@ -257,8 +260,10 @@ mod tests {
     /// Starts 200 guesses for different names. Each presents a valid token, but for the attacker's own name.
     fn flood(gate: &Arc<SiteAuthenticator>, from: fn(u8) -> RemoteClient) -> JoinSet<bool> {
         let guess = |gate: Arc<SiteAuthenticator>, number: u8| async move {
-            let mark = gate.priority_token("mallory").to_string();
-            gate.authenticate(&from(number), &mark, number.to_string(), "guess".into()).await.is_ok()
+            let priority_token = gate.priority_token("mallory").to_string();
+            gate.authenticate(&from(number), &priority_token, number.to_string(), "guess".into())
+                .await
+                .is_ok()
         };
         (0..200).map(|number| guess(gate.clone(), number)).collect()
     }
@@ -270,8 +275,8 @@ mod tests {
         // The second guess has to sleep, so all others are waiting by its end.
         flood.join_next().await;
         flood.join_next().await;
-        let mark = gate.priority_token(marked).to_string();
-        assert!(gate.authenticate(&ann, &mark, "ann".into(), "right".into()).await.is_ok());
+        let priority_token = gate.priority_token(marked).to_string();
+        assert!(gate.authenticate(&ann, &priority_token, "ann".into(), "right".into()).await.is_ok());
         std::iter::from_fn(|| flood.try_join_next()).count()
     }
 

@@ -106,12 +106,12 @@ pub struct RemoteClient {
 #[derive(Default)]
 struct Connection {
     /// True after the first request. Each request marks it as changed.
-    asked: watch::Sender<bool>,
+    has_request: watch::Sender<bool>,
     evicted: Notify,
     /// The client's IPv4 address or IPv6 prefix.
-    machine: Option<IpAddr>,
+    source: Option<IpAddr>,
     /// The original client according to `X-Forwarded-For` in the last request.
-    visitor: parking_lot::Mutex<Option<IpAddr>>,
+    forwarded_for: parking_lot::Mutex<Option<IpAddr>>,
 }
 
 /// A client's certificate chain, with the end-entity certificate first.
@@ -136,7 +136,7 @@ pub fn start_api(
     routes: Router,
     max_connections: usize,
 ) -> Task {
-    let rules = ListenerLimits {
+    let limits = ListenerLimits {
         connections: max_connections,
         head_bytes: MAX_API_HEAD,
         head_timeout: IDLE_TIMEOUT,
@@ -144,33 +144,33 @@ pub fn start_api(
         recheck: RECHECK,
         ..STRICT
     };
-    Task::start(name, serve(listener, tls, routes, rules))
+    Task::start(name, serve(listener, tls, routes, limits))
 }
 
 /// Starts the service of a [`Site`]. It refuses requests with unknown host names, and reports each to
 /// `on_refusal`. A request is dropped when its client closes its half of the connection.
 pub fn start_site(
-    gate: Arc<SiteAuthenticator>,
+    authenticator: Arc<SiteAuthenticator>,
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
     routes: Router,
     on_refusal: Arc<dyn Fn() + Send + Sync>,
 ) -> Task {
-    let name = gate.site.name;
+    let name = authenticator.site.name;
     let check_host = move |request: Request<Body>| {
-        if gate.knows_host(request.headers()) {
+        if authenticator.knows_host(request.headers()) {
             return ready(Ok(request));
         }
         on_refusal();
         let why = format!("The {name} does not know this host name. Add it to ottla.{name}.host.names.");
         ready(Err((StatusCode::FORBIDDEN, why)))
     };
-    let rules = ListenerLimits { allows_half_close: false, ..STRICT };
-    Task::start(name, serve(listener, tls, routes.layer(map_request(check_host)), rules))
+    let limits = ListenerLimits { allows_half_close: false, ..STRICT };
+    Task::start(name, serve(listener, tls, routes.layer(map_request(check_host)), limits))
 }
 
 /// Accepts connections, and serves each one until it ends, times out or is evicted.
-async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, rules: ListenerLimits) {
+async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, limits: ListenerLimits) {
     let mut open: VecDeque<Weak<Connection>> = VecDeque::new();
     loop {
         let (stream, address) = match listener.accept().await {
@@ -181,18 +181,18 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, rul
                 continue;
             }
         };
-        evict_connections(&mut open, rules.connections);
-        let machine = Some(password_limiter::source_prefix(address.ip()));
-        let connection = Arc::new(Connection { machine, ..Connection::default() });
+        evict_connections(&mut open, limits.connections);
+        let source = Some(password_limiter::source_prefix(address.ip()));
+        let connection = Arc::new(Connection { source, ..Connection::default() });
         let tls = tls.clone();
         let routes = routes.clone();
         open.push_back(Arc::downgrade(&connection));
         spawn_job(async move {
-            let served = pin!(serve_connection(stream, address, tls, routes, rules, &connection));
+            let served = pin!(serve_connection(stream, address, tls, routes, limits, &connection));
             tokio::select! {
                 biased;
                 () = connection.evicted.notified() => {}
-                () = overdue(connection.asked.subscribe(), rules.request_timeout) => {}
+                () = overdue(connection.has_request.subscribe(), limits.request_timeout) => {}
                 Err(why) = served => debug!("Closing the HTTP connection of {address}: {why}"),
             }
         });
@@ -207,9 +207,12 @@ fn evict_connections(open: &mut VecDeque<Weak<Connection>>, limit: usize) {
     }
     let mut live: Vec<_> = open.drain(..).filter_map(|it| it.upgrade()).enumerate().collect();
     let excess = (live.len() + limit.div_ceil(MAX_CONNECTIONS)).saturating_sub(limit).min(live.len());
-    let of_machine = frequencies(live.iter().map(|(_, it)| it.machine).collect());
-    let of_visitor = frequencies(live.iter().map(|(_, it)| (it.machine, *it.visitor.lock())).collect());
-    live.sort_by_cached_key(|(at, it)| (Reverse((of_machine[*at], of_visitor[*at])), *it.asked.borrow()));
+    let per_source = frequencies(live.iter().map(|(_, it)| it.source).collect());
+    let per_forwarded_client =
+        frequencies(live.iter().map(|(_, it)| (it.source, *it.forwarded_for.lock())).collect());
+    live.sort_by_cached_key(|(at, it)| {
+        (Reverse((per_source[*at], per_forwarded_client[*at])), *it.has_request.borrow())
+    });
     live.drain(..excess).for_each(|(_, it)| it.evicted.notify_one());
     live.sort_by_key(|(at, _)| *at);
     open.extend(live.iter().map(|(_, it)| Arc::downgrade(it)));
@@ -224,9 +227,9 @@ fn frequencies<T: Ord>(items: Vec<T>) -> Vec<usize> {
 
 /// Completes when the first request is late, or when `limit` has passed since the last one. This also catches
 /// a client that never reads its response.
-async fn overdue(mut asked: watch::Receiver<bool>, limit: Duration) {
+async fn overdue(mut has_request: watch::Receiver<bool>, limit: Duration) {
     let mut wait = FIRST_TIMEOUT;
-    while let Ok(Ok(())) = timeout(wait, asked.changed()).await {
+    while let Ok(Ok(())) = timeout(wait, has_request.changed()).await {
         wait = limit;
     }
 }
@@ -237,7 +240,7 @@ async fn serve_connection(
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
     routes: Router,
-    rules: ListenerLimits,
+    limits: ListenerLimits,
     connection: &Connection,
 ) -> Result<std::convert::Infallible, String> {
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
@@ -248,25 +251,25 @@ async fn serve_connection(
         None => (Box::new(stream), Vec::new()),
     };
     let routes = TowerToHyperService::new(routes);
-    let visit = authorization::ConnectionAuthCache::default();
+    let auth_cache = authorization::ConnectionAuthCache::default();
     let checked = parking_lot::Mutex::new(None::<(Instant, Option<Principal>)>);
     let current_user = |tls: &Arc<Tls>| {
         let mut checked = checked.lock();
-        checked.take_if(|(at, _)| at.elapsed() >= rules.recheck);
+        checked.take_if(|(at, _)| at.elapsed() >= limits.recheck);
         checked.get_or_insert_with(|| (Instant::now(), certified(tls, &chain, address))).1.clone()
     };
     let service = service_fn(|mut request: Request<Incoming>| {
-        connection.asked.send_replace(true);
+        connection.has_request.send_replace(true);
         let certified = tls.as_ref().and_then(current_user);
         let forwarded_for = queues::forwarded_for(request.headers());
-        *connection.visitor.lock() = forwarded_for.map(password_limiter::source_prefix);
+        *connection.forwarded_for.lock() = forwarded_for.map(password_limiter::source_prefix);
         request.extensions_mut().insert(RemoteClient { address, forwarded_for, certified });
-        request.extensions_mut().insert(visit.clone());
+        request.extensions_mut().insert(auth_cache.clone());
         routes.call(request)
     });
     let mut server = http1::Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(rules.head_timeout).max_buf_size(rules.head_bytes);
-    server.half_close(rules.allows_half_close).title_case_headers(true);
+    server.timer(TokioTimer::new()).header_read_timeout(limits.head_timeout).max_buf_size(limits.head_bytes);
+    server.half_close(limits.allows_half_close).title_case_headers(true);
     server.serve_connection(TokioIo::new(stream), service).await.map_err(|error| error.to_string())?;
     Err("the client has ended it".into())
 }
@@ -338,9 +341,9 @@ mod tests {
 
     #[test]
     fn closes_only_its_connections_when_one_visitor_floods() {
-        let from = |machine: u8, visitor: u8| {
-            let [machine, visitor] = [machine, visitor].map(|last| Some(IpAddr::from([10, 0, 0, last])));
-            Arc::new(Connection { machine, visitor: visitor.into(), ..Connection::default() })
+        let from = |source: u8, visitor: u8| {
+            let [source, visitor] = [source, visitor].map(|last| Some(IpAddr::from([10, 0, 0, last])));
+            Arc::new(Connection { source, forwarded_for: visitor.into(), ..Connection::default() })
         };
         let behind_the_same_proxy: Vec<_> = (0..254).map(|_| from(1, 9)).collect();
         let with_false_names = (0..254).map(|visitor| from(2, visitor)).collect();
@@ -355,7 +358,7 @@ mod tests {
     #[test]
     fn closes_several_connections_when_the_limit_is_high() {
         let all: Vec<Arc<Connection>> = (0..1024).map(|_| Arc::default()).collect();
-        all[0].asked.send_replace(true);
+        all[0].has_request.send_replace(true);
         let mut open = all.iter().map(Arc::downgrade).collect();
         evict_connections(&mut open, all.len());
         let closed: Vec<_> = (0..all.len()).filter(|at| Arc::weak_count(&all[*at]) == 0).collect();
@@ -365,9 +368,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn allows_a_long_pause_only_after_the_first_request() {
         for has_asked in [false, true] {
-            let (asked, seen) = watch::channel(false);
+            let (has_request, seen) = watch::channel(false);
             if has_asked {
-                asked.send_replace(true);
+                has_request.send_replace(true);
             }
             assert_eq!(timeout(IDLE_TIMEOUT / 2, overdue(seen, IDLE_TIMEOUT)).await.is_err(), has_asked);
         }

@@ -20,12 +20,12 @@ use crate::{RemoteClient, password_limiter::source_prefix};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum QueueKey {
     /// The browsers that have logged in before and present this priority token.
-    Known(u64),
+    PriorityToken(u64),
     /// A source address and the client that it names in `X-Forwarded-For`. This queue feeds into that of the
     /// source address.
-    Behind(IpAddr, Option<IpAddr>),
+    ForwardedFor(IpAddr, Option<IpAddr>),
     /// All other attempts from a source address.
-    Machine(IpAddr),
+    Source(IpAddr),
 }
 
 /// The queues in use. Their number is bounded by the connection limit.
@@ -33,27 +33,35 @@ enum QueueKey {
 pub(crate) struct PasswordQueues(Mutex<BTreeMap<QueueKey, Arc<Semaphore>>>);
 
 impl PasswordQueues {
-    /// Waits until an attempt is at the head of all its queues. The caller must have verified `mark`.
-    pub(crate) async fn enter(&self, remote: &RemoteClient, mark: Option<u64>) -> Vec<OwnedSemaphorePermit> {
+    /// Waits until an attempt is at the head of all its queues. The caller must have verified
+    /// `priority_token`.
+    pub(crate) async fn enter(
+        &self,
+        remote: &RemoteClient,
+        priority_token: Option<u64>,
+    ) -> Vec<OwnedSemaphorePermit> {
         let from = source_prefix(remote.address.ip());
-        let lines = match mark {
-            Some(mark) => vec![QueueKey::Known(mark)],
+        let keys = match priority_token {
+            Some(priority_token) => vec![QueueKey::PriorityToken(priority_token)],
             None => {
-                vec![QueueKey::Behind(from, remote.forwarded_for.map(source_prefix)), QueueKey::Machine(from)]
+                vec![
+                    QueueKey::ForwardedFor(from, remote.forwarded_for.map(source_prefix)),
+                    QueueKey::Source(from),
+                ]
             }
         };
-        let mut places = Vec::new();
-        for line in lines {
-            places.extend(self.get(line).acquire_owned().await);
+        let mut permits = Vec::new();
+        for key in keys {
+            permits.extend(self.get(key).acquire_owned().await);
         }
-        places
+        permits
     }
 
     /// Returns the queue for a key, and removes the queues that are no longer in use.
     fn get(&self, line: QueueKey) -> Arc<Semaphore> {
-        let mut lines = self.0.lock();
-        lines.retain(|_, line| Arc::strong_count(line) > 1);
-        lines.entry(line).or_insert_with(|| Semaphore::new(1).into()).clone()
+        let mut queues = self.0.lock();
+        queues.retain(|_, line| Arc::strong_count(line) > 1);
+        queues.entry(line).or_insert_with(|| Semaphore::new(1).into()).clone()
     }
 }
 

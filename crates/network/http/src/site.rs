@@ -48,11 +48,15 @@ impl Site {
     }
 
     /// Returns the accepted authentication methods. If there are none, the error says why and how to fix it.
-    pub(crate) fn entrances(&self, config: &BrokerConfig, image: &Image) -> Result<Vec<AuthMethod>, String> {
+    pub(crate) fn auth_methods(
+        &self,
+        config: &BrokerConfig,
+        image: &Image,
+    ) -> Result<Vec<AuthMethod>, String> {
         if self.login_listener.is_none() && !is_protected(config, image) {
             return Ok(vec![AuthMethod::Open]);
         }
-        let all: Vec<_> = self.listeners(config).into_iter().map(|it| self.entrance(config, it)).collect();
+        let all: Vec<_> = self.listeners(config).into_iter().map(|it| self.auth_method(config, it)).collect();
         if all.iter().any(Result::is_ok) {
             return Ok(all.into_iter().flatten().collect());
         }
@@ -71,7 +75,7 @@ impl Site {
     fn alternative(&self, config: &BrokerConfig) -> String {
         let of_broker = config.listeners.listeners.iter().filter(|it| !it.is_controller);
         let usable =
-            of_broker.filter(|it| matches!(self.entrance(config, it), Ok(AuthMethod::Password { .. })));
+            of_broker.filter(|it| matches!(self.auth_method(config, it), Ok(AuthMethod::Password { .. })));
         let names: Vec<_> = usable.map(|it| it.endpoint.name.as_str()).collect();
         if names.is_empty() {
             return "For password authentication, add a listener with SASL.".into();
@@ -84,7 +88,7 @@ impl Site {
     }
 
     /// Returns how the users of a listener authenticate to the site, or the reason why they cannot.
-    fn entrance(&self, config: &BrokerConfig, listener: &Listener) -> Result<AuthMethod, String> {
+    fn auth_method(&self, config: &BrokerConfig, listener: &Listener) -> Result<AuthMethod, String> {
         let name = &listener.endpoint.name;
         if !authenticates_clients(config, name, listener.protocol) {
             // Such a listener may be protected by a firewall, so the site is open only if the operator names

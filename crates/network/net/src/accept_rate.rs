@@ -33,7 +33,7 @@ pub struct AcceptRates {
 /// Measures the rates of new connections.
 #[derive(Debug, Default)]
 pub(crate) struct AcceptRateLimiter {
-    measured: Mutex<AcceptRateState>,
+    state: Mutex<AcceptRateState>,
 }
 
 #[derive(Debug, Default)]
@@ -47,42 +47,42 @@ struct AcceptRateState {
 
 impl AcceptRateLimiter {
     /// Replaces the limits. Connections already counted in the current window count against the new limits.
-    pub(crate) fn limit(&self, now: Millis, limits: AcceptRates, exempt: Option<Arc<str>>) {
-        let mut measured = self.measured.lock();
-        let AcceptRateState { total, by_listener, by_ip, .. } = &mut *measured;
+    pub(crate) fn set_limits(&self, now: Millis, limits: AcceptRates, exempt: Option<Arc<str>>) {
+        let mut state = self.state.lock();
+        let AcceptRateState { total, by_listener, by_ip, .. } = &mut *state;
         let new = |limit| Usage::new(limits.window, Some(limit), now);
         match (limits.total, &total) {
             (Some(limit), None) => *total = Some(new(limit)),
-            (limit, Some(known)) => known.set_limit(limit),
+            (limit, Some(usage)) => usage.set_limit(limit),
             (None, None) => {}
         }
         for (listener, limit) in &limits.per_listener {
             by_listener.entry(Arc::clone(listener)).or_insert_with(|| new(*limit));
         }
-        for (listener, known) in &*by_listener {
-            known.set_limit(limits.per_listener.get(listener).copied());
+        for (listener, usage) in &*by_listener {
+            usage.set_limit(limits.per_listener.get(listener).copied());
         }
-        for (ip, known) in &*by_ip {
-            known.set_limit(limits.of_ip(*ip));
+        for (ip, usage) in &*by_ip {
+            usage.set_limit(limits.of_ip(*ip));
         }
-        measured.limits = limits;
-        measured.exempt = exempt;
+        state.limits = limits;
+        state.exempt = exempt;
     }
 
     /// Counts a connection on a listener. Returns the time that the listener must wait.
-    pub(crate) fn delay(&self, now: Millis, listener: &Arc<str>) -> Duration {
-        let measured = self.measured.lock();
-        let ms = measured.of_listener(listener).map(|usage| usage.charge(now, 1.0)).max().unwrap_or(0);
-        measured.limits.bounded(ms)
+    pub(crate) fn charge_listener(&self, now: Millis, listener: &Arc<str>) -> Duration {
+        let state = self.state.lock();
+        let ms = state.of_listener(listener).map(|usage| usage.charge(now, 1.0)).max().unwrap_or(0);
+        state.limits.bounded(ms)
     }
 
     /// Counts a connection from an address. If the address exceeds its rate, returns the delay after which
     /// the connection must be closed.
-    pub(crate) fn refusal(&self, now: Millis, listener: &Arc<str>, ip: IpAddr) -> Option<Duration> {
-        let mut measured = self.measured.lock();
-        let limit = measured.limits.of_ip(ip)?;
-        let window = measured.limits.window;
-        let by_ip = &mut measured.by_ip;
+    pub(crate) fn charge_address(&self, now: Millis, listener: &Arc<str>, ip: IpAddr) -> Option<Duration> {
+        let mut state = self.state.lock();
+        let limit = state.limits.of_ip(ip)?;
+        let window = state.limits.window;
+        let by_ip = &mut state.by_ip;
         if by_ip.len() >= MAX_ADDRESSES && !by_ip.contains_key(&ip) {
             by_ip.retain(|_, usage| usage.rate(now) > 0.0);
             if by_ip.len() >= MAX_ADDRESSES {
@@ -96,8 +96,8 @@ impl AcceptRateLimiter {
         }
         // The connection is not served, so it does not count.
         usage.add(now, -1.0);
-        measured.of_listener(listener).for_each(|usage| usage.add(now, -1.0));
-        Some(measured.limits.bounded(ms))
+        state.of_listener(listener).for_each(|usage| usage.add(now, -1.0));
+        Some(state.limits.bounded(ms))
     }
 }
 
@@ -137,15 +137,15 @@ mod tests {
         let [clients, brokers] = ["CLIENTS", "BROKERS"].map(Arc::<str>::from);
         let limits = AcceptRates { total: Some(1.0), ..AcceptRates::default() };
         let arrivals = AcceptRateLimiter::default();
-        arrivals.limit(NOW, limits.clone(), Some(brokers.clone()));
-        let delay = |listener| arrivals.delay(NOW, listener);
+        arrivals.set_limits(NOW, limits.clone(), Some(brokers.clone()));
+        let delay = |listener| arrivals.charge_listener(NOW, listener);
         // The window has ten complete samples.
         assert_eq!([(); 10].map(|()| delay(&clients)), [Duration::ZERO; 10]);
         assert_eq!((delay(&clients), delay(&brokers)), (SAMPLE, Duration::ZERO), "brokers have no limit");
         let own = HashMap::from([(brokers.clone(), 0.05)]);
-        arrivals.limit(NOW, AcceptRates { per_listener: own, ..limits }, Some(brokers.clone()));
+        arrivals.set_limits(NOW, AcceptRates { per_listener: own, ..limits }, Some(brokers.clone()));
         assert_eq!(delay(&brokers), SAMPLE);
-        arrivals.limit(NOW, AcceptRates::default(), None);
+        arrivals.set_limits(NOW, AcceptRates::default(), None);
         assert_eq!((delay(&clients), delay(&brokers)), (Duration::ZERO, Duration::ZERO));
     }
 
@@ -159,30 +159,30 @@ mod tests {
             per_ip_overrides: HashMap::from([(ip(9), 0.1)]),
             ..AcceptRates::default()
         };
-        arrivals.limit(NOW, limits, None);
+        arrivals.set_limits(NOW, limits, None);
         let refused = |last| {
-            arrivals.delay(NOW, &listener);
-            arrivals.refusal(NOW, &listener, ip(last)).is_some()
+            arrivals.charge_listener(NOW, &listener);
+            arrivals.charge_address(NOW, &listener, ip(last)).is_some()
         };
         assert_eq!([(); 4].map(|()| refused(1)), [false, false, false, true]);
         assert_eq!([refused(9), refused(9)], [false, true]);
         assert_eq!([(); 4].map(|()| refused(2)), [false, false, false, true]);
         // Seven of ten connections were served.
         assert_eq!(
-            [(); 3].map(|()| arrivals.delay(NOW, &listener)),
+            [(); 3].map(|()| arrivals.charge_listener(NOW, &listener)),
             [Duration::ZERO, Duration::ZERO, SAMPLE]
         );
-        assert_eq!(arrivals.refusal(NOW.plus(12_000), &listener, ip(1)), None, "the window is over");
+        assert_eq!(arrivals.charge_address(NOW.plus(12_000), &listener, ip(1)), None, "the window is over");
     }
 
     #[test]
     fn limits_the_number_of_measured_addresses() {
         let listener = Arc::from("CLIENTS");
         let arrivals = AcceptRateLimiter::default();
-        arrivals.limit(NOW, AcceptRates { per_ip: Some(1.0), ..AcceptRates::default() }, None);
+        arrivals.set_limits(NOW, AcceptRates { per_ip: Some(1.0), ..AcceptRates::default() }, None);
         for address in 0..2 * MAX_ADDRESSES as u32 + 5 {
-            assert_eq!(arrivals.refusal(NOW, &listener, address.to_be_bytes().into()), None);
+            assert_eq!(arrivals.charge_address(NOW, &listener, address.to_be_bytes().into()), None);
         }
-        assert!(arrivals.measured.lock().by_ip.len() <= MAX_ADDRESSES);
+        assert!(arrivals.state.lock().by_ip.len() <= MAX_ADDRESSES);
     }
 }

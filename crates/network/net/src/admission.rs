@@ -50,8 +50,8 @@ pub struct Admission {
     /// Notified when a connection ends or the limits change.
     slot_freed: Notify,
     ids: AtomicU64,
-    pub(crate) arrivals: AcceptRateLimiter,
-    /// Start of the clock for `arrivals`.
+    pub(crate) rate_limiter: AcceptRateLimiter,
+    /// Start of the clock for `rate_limiter`.
     since: Instant,
     full_warnings: WarnEachMinute,
 }
@@ -87,7 +87,7 @@ pub(crate) struct ConnectionSlot {
 
 /// An accepted connection. Dropping it frees its slot.
 pub(crate) struct AdmittedConnection {
-    room: ConnectionSlot,
+    slot: ConnectionSlot,
     ip: IpAddr,
     pub(crate) id: u64,
     pub(crate) auth_counts: Arc<AuthCounts>,
@@ -96,8 +96,8 @@ pub(crate) struct AdmittedConnection {
 impl Admission {
     /// Creates the counters without any connection.
     pub fn new(limits: ConnectionLimits) -> Arc<Self> {
-        let arrivals = AcceptRateLimiter::default();
-        arrivals.limit(Millis(0), limits.rates.clone(), limits.exempt.clone());
+        let rate_limiter = AcceptRateLimiter::default();
+        rate_limiter.set_limits(Millis(0), limits.rates.clone(), limits.exempt.clone());
         Arc::new(Self {
             counts: Mutex::new(ConnectionCounts {
                 limits,
@@ -108,15 +108,15 @@ impl Admission {
             }),
             slot_freed: Notify::new(),
             ids: AtomicU64::new(1),
-            arrivals,
+            rate_limiter,
             since: Instant::now(),
             full_warnings: WarnEachMinute::default(),
         })
     }
 
     /// Replaces the limits.
-    pub fn limit(&self, limits: ConnectionLimits) {
-        self.arrivals.limit(self.now(), limits.rates.clone(), limits.exempt.clone());
+    pub fn set_limits(&self, limits: ConnectionLimits) {
+        self.rate_limiter.set_limits(self.now(), limits.rates.clone(), limits.exempt.clone());
         self.counts.lock().limits = limits;
         self.slot_freed.notify_waiters();
     }
@@ -143,8 +143,8 @@ impl Admission {
             let mut slot_freed = pin!(self.slot_freed.notified());
             // Register before the check, so that no notification in between is lost.
             slot_freed.as_mut().enable();
-            if let Some(room) = self.take_slot(listener) {
-                return room;
+            if let Some(slot) = self.take_slot(listener) {
+                return slot;
             }
             slot_freed.await;
         }
@@ -166,12 +166,12 @@ impl Admission {
         if !exempt && is_full(counts.limits.total) {
             return None;
         }
-        let here = counts.by_listener.get(listener).copied().unwrap_or(0);
-        if counts.limits.per_listener.get(listener).is_some_and(|most| here >= *most) {
+        let on_listener = counts.by_listener.get(listener).copied().unwrap_or(0);
+        if counts.limits.per_listener.get(listener).is_some_and(|most| on_listener >= *most) {
             return None;
         }
         counts.total += usize::from(!exempt);
-        counts.by_listener.insert(Arc::clone(listener), here + 1);
+        counts.by_listener.insert(Arc::clone(listener), on_listener + 1);
         Some(ConnectionSlot {
             admission: Arc::clone(self),
             listener: Arc::clone(listener),
@@ -192,24 +192,24 @@ impl Admission {
     pub(crate) fn admit(
         self: &Arc<Self>,
         ip: IpAddr,
-        mut room: ConnectionSlot,
+        mut slot: ConnectionSlot,
     ) -> Option<AdmittedConnection> {
         let mut counts = self.counts.lock();
         let limit = counts.limits.per_ip_overrides.get(&ip).copied().or(counts.limits.per_ip);
         let count = counts.by_ip.get(&ip).copied().unwrap_or(0);
         if limit.is_some_and(|limit| count >= limit) {
-            // The lock is released here, because dropping `room` takes it again.
+            // The lock is released here, because dropping `slot` takes it again.
             drop(counts);
             return None;
         }
         counts.by_ip.insert(ip, count + 1);
-        let connections = counts.connections.entry(Arc::clone(&room.listener)).or_default();
+        let connections = counts.connections.entry(Arc::clone(&slot.listener)).or_default();
         connections.open += 1;
         connections.accepted += 1;
         let auth_counts = Arc::clone(&connections.auth_counts);
-        counts.total += usize::from(!std::mem::replace(&mut room.in_total, true));
+        counts.total += usize::from(!std::mem::replace(&mut slot.in_total, true));
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
-        Some(AdmittedConnection { room, ip, id, auth_counts })
+        Some(AdmittedConnection { slot, ip, id, auth_counts })
     }
 }
 
@@ -227,8 +227,8 @@ impl Drop for ConnectionSlot {
 
 impl Drop for AdmittedConnection {
     fn drop(&mut self) {
-        let mut counts = self.room.admission.counts.lock();
-        if let Some(connections) = counts.connections.get_mut(&self.room.listener) {
+        let mut counts = self.slot.admission.counts.lock();
+        if let Some(connections) = counts.connections.get_mut(&self.slot.listener) {
             connections.open -= 1;
         }
         if let Some(count) = counts.by_ip.get_mut(&self.ip) {
@@ -257,8 +257,8 @@ mod tests {
     }
 
     fn open_on(admission: &Arc<Admission>, listener: &str, last: u8) -> Option<AdmittedConnection> {
-        let room = admission.reserve_slot(&listener.into()).now_or_never()?;
-        admission.admit(ip(last), room)
+        let slot = admission.reserve_slot(&listener.into()).now_or_never()?;
+        admission.admit(ip(last), slot)
     }
 
     fn open(admission: &Arc<Admission>, last: u8) -> Option<AdmittedConnection> {
@@ -284,7 +284,7 @@ mod tests {
         let more: Vec<_> = (0..3).filter_map(|_| open_on(&admission, "C", 1)).collect();
         assert_eq!(more.len(), 3 - c.len());
         // The process limit applies to brokers, too.
-        admission.limit(ConnectionLimits {
+        admission.set_limits(ConnectionLimits {
             process_max: Some(4),
             exempt: Some("B".into()),
             ..self::limits(3, 99)
@@ -302,7 +302,7 @@ mod tests {
         let fill = |listener| (0..200).filter_map(|_| open_on(&admission, listener, 1)).collect::<Vec<_>>();
         let clients = fill("A");
         assert_eq!((clients.len(), fill("B").len()), (150, 10));
-        admission.limit(limits);
+        admission.set_limits(limits);
         assert_eq!(fill("A").len(), 10, "a single listener gets all");
     }
 
@@ -313,7 +313,7 @@ mod tests {
         let first = open(&admission, 1).expect("there is room");
         let mut second = Box::pin(admission.reserve_slot(&a));
         assert!(second.as_mut().now_or_never().is_none());
-        admission.limit(limits(2, 9));
+        admission.set_limits(limits(2, 9));
         let second = second.now_or_never().expect("there is room now");
         let mut third = Box::pin(admission.reserve_slot(&a));
         assert!(third.as_mut().now_or_never().is_none());
@@ -321,7 +321,7 @@ mod tests {
         let third = third.now_or_never().expect("one connection has ended");
         // The limit falls below the number of connections. All of these stay open, and new ones wait until
         // enough have ended.
-        admission.limit(limits(1, 9));
+        admission.set_limits(limits(1, 9));
         drop(first);
         assert!(open(&admission, 1).is_none());
         drop(third);
@@ -334,7 +334,7 @@ mod tests {
         let _first = open(&admission, 1).expect("the first");
         assert!(open(&admission, 1).is_none() && open(&admission, 2).is_some());
         let overrides = HashMap::from([(ip(1), 2)]);
-        admission.limit(ConnectionLimits { per_ip_overrides: overrides, ..limits(9, 0) });
+        admission.set_limits(ConnectionLimits { per_ip_overrides: overrides, ..limits(9, 0) });
         let second = open(&admission, 1).expect("the override permits two");
         assert!(open(&admission, 1).is_none() && open(&admission, 2).is_none());
         drop(second);

@@ -17,7 +17,7 @@ pub(crate) trait AnySession: Send {
     fn pause(&self) -> Option<Duration>;
     fn send_meter(&self) -> Option<Arc<dyn SendMeter>>;
     fn stays_open(&self) -> bool;
-    fn ends_with_peer(&self) -> bool;
+    fn cancels_on_disconnect(&self) -> bool;
     fn work(&self, frame: &Bytes) -> WorkClass;
     fn call(&mut self, frame: Bytes) -> CallOutcome;
 }
@@ -55,7 +55,7 @@ impl<S: FrameService> AnySession for ServiceSession<S> {
         self.service.stays_open(&self.session)
     }
 
-    fn ends_with_peer(&self) -> bool {
+    fn cancels_on_disconnect(&self) -> bool {
         self.service.cancels_on_disconnect(&self.session)
     }
 

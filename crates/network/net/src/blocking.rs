@@ -43,10 +43,10 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.try_lock_for(SHORT_WAIT).unwrap_or_else(|| block_in_place(|| mutex.lock()))
 }
 
-/// Same as [`lock`], but returns `None` once `gives_up` returns true during a wait.
-pub fn lock_unless<T>(mutex: &Mutex<T>, gives_up: impl Fn() -> bool) -> Option<MutexGuard<'_, T>> {
+/// Same as [`lock`], but returns `None` once `should_give_up` returns true during a wait.
+pub fn lock_unless<T>(mutex: &Mutex<T>, should_give_up: impl Fn() -> bool) -> Option<MutexGuard<'_, T>> {
     let wait = || {
-        while !gives_up() {
+        while !should_give_up() {
             if let Some(guard) = mutex.try_lock_for(LONG_WAIT) {
                 return Some(guard);
             }
@@ -85,10 +85,10 @@ impl ComputationLimiter {
                 self.0.ended.notify_one();
             }
         }
-        let most = Handle::try_current().map_or(usize::MAX, |runtime| runtime.metrics().num_workers());
+        let limit = Handle::try_current().map_or(usize::MAX, |runtime| runtime.metrics().num_workers());
         block_in_place(|| {
             let mut running = self.running.lock();
-            self.ended.wait_while(&mut running, |running| *running >= most);
+            self.ended.wait_while(&mut running, |running| *running >= limit);
             *running += 1;
             drop(running);
             let _running = Running(self);

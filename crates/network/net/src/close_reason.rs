@@ -59,7 +59,7 @@ impl CloseReason {
                 FrameError::Size(*size, *limit),
                 remedy_for_size(*size)
             ),
-            Self::Stalled if memory.warns_about(peer) => {
+            Self::Stalled if memory.should_warn_about(peer) => {
                 warn!("Closing connection with {peer}: its request has stalled, and others wait for memory");
             }
             Self::Stalled => {

@@ -39,7 +39,7 @@ const READY_MAX: usize = 8 << 20;
 /// Minimum share of the memory budget, in bytes, that a request keeps while it waits for its response.
 const HELD_MIN: usize = 1 << 10;
 /// Interval for checking that a client is still connected while nothing is read from it.
-pub(crate) const LEFT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Serves one connection until it ends.
 pub(crate) async fn serve(
@@ -100,7 +100,7 @@ async fn pause(
             return Err(CloseReason::Idle);
         }
         tokio::select! {
-            () = sleep(left.min(idle).min(LEFT_CHECK_INTERVAL)) => {}
+            () = sleep(left.min(idle).min(DISCONNECT_CHECK_INTERVAL)) => {}
             () = drain_begins(draining) => return Err(CloseReason::Drained),
         }
         if transport.is_peer_closed() {
@@ -116,24 +116,25 @@ struct ActiveConnection<'a> {
     transport: &'a Transport,
     reader: FrameReader,
     arrived: VecDeque<ReceivedFrame>,
-    answers: PendingResponses,
-    /// True if the next request must wait until the last of `answers` is sent. Meaningless while `answers` is
-    /// empty.
-    held: bool,
-    /// Counts the responses in `answers` that are finished. Created with the first unfinished response.
+    pending_responses: PendingResponses,
+    /// True if the next request must wait until the last of `pending_responses` is sent. Meaningless while
+    /// `pending_responses` is empty.
+    next_must_wait: bool,
+    /// Counts the responses in `pending_responses` that are finished. Created with the first unfinished
+    /// response.
     queued: Option<Arc<QueuedResponseCounts>>,
-    /// When the connection began to wait for the first of `answers`.
-    awaited: Instant,
+    /// When the connection began to wait for the first of `pending_responses`.
+    awaited_since: Instant,
     /// How long this connection may keep running before it yields.
     slice: TimeSlice,
     /// Time of the last progress in either direction.
-    active: Instant,
+    last_activity: Instant,
     /// Deadline for the client to authenticate.
     auth_deadline: Instant,
     /// True if no more requests are read, because the service refused one or the process is shutting down.
     closing: bool,
     /// Time until which no more requests are served, because the client has exceeded a quota.
-    paused: Option<Instant>,
+    paused_until: Option<Instant>,
     /// Records the time spent in writes, if the last request or an unsent response counts against quotas.
     meter: Option<Arc<dyn SendMeter>>,
 }
@@ -145,15 +146,15 @@ impl<'a> ActiveConnection<'a> {
             transport,
             reader: FrameReader::default(),
             arrived: VecDeque::new(),
-            answers: FuturesOrdered::new(),
-            held: false,
+            pending_responses: FuturesOrdered::new(),
+            next_must_wait: false,
             queued: None,
-            awaited: Instant::now(),
+            awaited_since: Instant::now(),
             slice: TimeSlice::begin(),
-            active: Instant::now(),
+            last_activity: Instant::now(),
             auth_deadline,
             closing: false,
-            paused: None,
+            paused_until: None,
             meter: None,
         }
     }
@@ -172,7 +173,7 @@ impl<'a> ActiveConnection<'a> {
             }
             within(limit, self.dispatch(session)).await?;
             let is_idle = self.reader.is_empty() && self.arrived.is_empty();
-            if self.answers.is_empty() && (self.closing || is_idle) {
+            if self.pending_responses.is_empty() && (self.closing || is_idle) {
                 return if self.closing { Err(CloseReason::Refused) } else { Ok(()) };
             }
             self.slice.yield_if_over().await;
@@ -199,9 +200,9 @@ impl<'a> ActiveConnection<'a> {
     async fn read(&mut self, max: usize) -> Result<(), CloseReason> {
         let Self { shared, transport, .. } = *self;
         loop {
-            let may_borrow = self.answers.is_empty();
+            let may_borrow = self.pending_responses.is_empty();
             // Keep sending responses, because they free memory that this read may be waiting for.
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
                 done = self.reader.read(transport, &shared.memory, max, may_borrow, &mut self.arrived) => {
                     return done.map_err(|error| match error {
@@ -211,10 +212,10 @@ impl<'a> ActiveConnection<'a> {
                         error => error.into(),
                     });
                 }
-                Some(answer) = self.answers.next(), if !may_borrow => answer,
+                Some(response) = self.pending_responses.next(), if !may_borrow => response,
                 never = shared.memory.report_wait(|| transport.peer()) => match never {},
             };
-            self.send_ready(answer).await?;
+            self.send_ready(response).await?;
         }
     }
 
@@ -226,13 +227,13 @@ impl<'a> ActiveConnection<'a> {
     }
 
     async fn send(&mut self, outbox: Outbox) -> Result<(), CloseReason> {
-        let holds_more = !self.answers.is_empty() || self.holds_requests();
+        let holds_more = !self.pending_responses.is_empty() || self.holds_requests();
         outbox.send(self.shared, self.transport, self.meter.as_deref(), holds_more).await
     }
 
     /// Sends a response, and all following ones that are ready.
     async fn send_ready(&mut self, first: Response) -> Result<(), CloseReason> {
-        let outbox = Outbox::of_ready(first, &mut self.answers);
+        let outbox = Outbox::of_ready(first, &mut self.pending_responses);
         self.send(outbox).await
     }
 
@@ -240,14 +241,17 @@ impl<'a> ActiveConnection<'a> {
     /// client is throttled.
     fn may_serve_next(&mut self, session: &dyn AnySession) -> bool {
         // Requests that arrived before a shutdown are served without a pause.
-        self.paused = if self.closing { None } else { session.pause() }.map(|left| Instant::now() + left);
-        if self.paused.is_some() || (self.held && !self.answers.is_empty()) {
+        self.paused_until =
+            if self.closing { None } else { session.pause() }.map(|left| Instant::now() + left);
+        if self.paused_until.is_some() || (self.next_must_wait && !self.pending_responses.is_empty()) {
             return false;
         }
         let ready = self.queued.as_ref().map_or(0, |queued| queued.bytes.load(Ordering::Relaxed));
         let adds_to_shortage =
             self.holds(ResponseKind::Encoded) && self.shared.responses.is_full(ResponseKind::Encoded);
-        self.answers.len() < self.shared.limits.in_flight_max.max(1) && ready < READY_MAX && !adds_to_shortage
+        self.pending_responses.len() < self.shared.limits.in_flight_max.max(1)
+            && ready < READY_MAX
+            && !adds_to_shortage
     }
 
     /// True if any finished response that is queued behind an earlier one counts against this budget.
@@ -261,41 +265,41 @@ impl<'a> ActiveConnection<'a> {
         while self.may_serve_next(session) {
             let Some(ReceivedFrame { frame, permit }) = self.arrived.pop_front() else { break };
             let work = session.work(&frame);
-            if matches!(work, WorkClass::Query | WorkClass::Long) && !self.answers.is_empty() {
+            if matches!(work, WorkClass::Query | WorkClass::Long) && !self.pending_responses.is_empty() {
                 self.arrived.push_front(ReceivedFrame { frame, permit });
-                self.held = true;
+                self.next_must_wait = true;
                 break;
             }
-            let mut turn = CallPermit::Free;
+            let mut call_permit = CallPermit::Free;
             if !work.is_quick() {
                 // The request holds memory during this write.
                 std::mem::take(&mut outbox)
                     .send(self.shared, self.transport, self.meter.as_deref(), true)
                     .await?;
                 // Boxed, so that the futures of all other connections stay small.
-                turn = Box::pin(self.turn(work)).await?;
+                call_permit = Box::pin(self.wait_for_call_permit(work)).await?;
             }
             let outcome = self.shared.call(session, frame, work);
-            drop(turn);
+            drop(call_permit);
             // Keep the meter while responses are unsent. Otherwise a client could avoid being charged for a
             // response by following it with a request that is exempt from quotas.
             let meter = session.send_meter();
-            if meter.is_some() || (outbox.is_empty() && self.answers.is_empty()) {
+            if meter.is_some() || (outbox.is_empty() && self.pending_responses.is_empty()) {
                 self.meter = meter;
             }
-            if let Some(answer) = self.queue(outcome, permit) {
-                outbox.push(answer);
+            if let Some(response) = self.queue(outcome, permit) {
+                outbox.push(response);
                 if outbox.is_full() {
                     self.send(std::mem::take(&mut outbox)).await?;
                 }
-                self.active = Instant::now();
+                self.last_activity = Instant::now();
             }
             if !self.arrived.is_empty() {
                 self.slice.yield_if_over().await;
             }
         }
         self.send(outbox).await?;
-        if self.closing && self.answers.is_empty() {
+        if self.closing && self.pending_responses.is_empty() {
             return Err(CloseReason::Refused);
         }
         Ok(())
@@ -304,12 +308,12 @@ impl<'a> ActiveConnection<'a> {
     /// Waits for a permit to run a request, and sends earlier responses meanwhile. A long request is dropped
     /// if it is the last one of a client that has disconnected. Other requests still run, because a client
     /// with `acks=0` may have disconnected on purpose.
-    async fn turn(&mut self, work: WorkClass) -> Result<CallPermit, CloseReason> {
+    async fn wait_for_call_permit(&mut self, work: WorkClass) -> Result<CallPermit, CloseReason> {
         let transport = self.transport;
         let is_last = self.arrived.is_empty() && self.reader.is_empty();
-        let left = || async {
+        let client_disconnected = || async {
             loop {
-                sleep(LEFT_CHECK_INTERVAL).await;
+                sleep(DISCONNECT_CHECK_INTERVAL).await;
                 if transport.is_peer_closed() && transport.unread() == 0 {
                     return CloseReason::Peer;
                 }
@@ -318,19 +322,19 @@ impl<'a> ActiveConnection<'a> {
         loop {
             // Leave the queue for the permit while writing. Otherwise a slow reader could hold a permit
             // without using it.
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                turn = self.shared.turn(work) => return Ok(turn),
-                Some(answer) = self.answers.next() => answer,
-                end = left(), if work == WorkClass::Long && is_last => return Err(end),
+                call_permit = self.shared.acquire_permit(work) => return Ok(call_permit),
+                Some(response) = self.pending_responses.next() => response,
+                end = client_disconnected(), if work == WorkClass::Long && is_last => return Err(end),
             };
-            let outbox = Outbox::of_ready(answer, &mut self.answers);
+            let outbox = Outbox::of_ready(response, &mut self.pending_responses);
             outbox.send(self.shared, transport, self.meter.as_deref(), true).await?;
-            self.awaited = Instant::now();
+            self.awaited_since = Instant::now();
         }
     }
 
-    /// Adds the response to a request to `answers`, or returns it if it can be sent now.
+    /// Adds the response to a request to `pending_responses`, or returns it if it can be sent now.
     fn queue(&mut self, outcome: CallOutcome, mut permit: OwnedSemaphorePermit) -> Option<Response> {
         if matches!(outcome, CallOutcome::Close | CallOutcome::Last(_)) {
             self.closing = true;
@@ -340,25 +344,25 @@ impl<'a> ActiveConnection<'a> {
             CallOutcome::Now(frame) => (Some(frame), false),
             CallOutcome::Silent => (None, false),
             CallOutcome::Close => (None, true),
-            CallOutcome::Last(answer) => {
-                self.queue_later(answer, true, permit);
+            CallOutcome::Last(response) => {
+                self.queue_later(response, true, permit);
                 return None;
             }
-            CallOutcome::Later { answer, retained_bytes, next } => {
-                self.held = next == NextRequest::WhenAnswered;
+            CallOutcome::Later { answer: response, retained_bytes, next } => {
+                self.next_must_wait = next == NextRequest::WhenAnswered;
                 let spare = retained_bytes
                     .map_or(0, |bytes| permit.num_permits().saturating_sub(bytes.max(HELD_MIN)));
                 drop(permit.split(spare));
-                self.queue_later(answer, false, permit);
+                self.queue_later(response, false, permit);
                 return None;
             }
         };
-        let queued = if self.answers.is_empty() { None } else { self.queued.clone() };
-        let answer = Response::new(frame, last, permit, &self.shared.responses, queued);
-        if self.answers.is_empty() {
-            return Some(answer);
+        let queued = if self.pending_responses.is_empty() { None } else { self.queued.clone() };
+        let response = Response::new(frame, last, permit, &self.shared.responses, queued);
+        if self.pending_responses.is_empty() {
+            return Some(response);
         }
-        self.answers.push_back(ready(answer).boxed());
+        self.pending_responses.push_back(ready(response).boxed());
         None
     }
 
@@ -366,20 +370,20 @@ impl<'a> ActiveConnection<'a> {
     /// `None`.
     fn queue_later(
         &mut self,
-        answer: BoxFuture<'static, Option<Frame>>,
+        response: BoxFuture<'static, Option<Frame>>,
         last: bool,
         permit: OwnedSemaphorePermit,
     ) {
-        if self.answers.is_empty() {
-            self.awaited = Instant::now();
+        if self.pending_responses.is_empty() {
+            self.awaited_since = Instant::now();
         }
         let responses = self.shared.responses.clone();
         let queued = self.queued.get_or_insert_default().clone();
-        let answer = answer.map(move |frame| {
+        let response = response.map(move |frame| {
             let last = last || frame.is_none();
             Response::new(frame, last, permit, &responses, Some(queued))
         });
-        self.answers.push_back(answer.boxed());
+        self.pending_responses.push_back(response.boxed());
     }
 
     /// Waits for a response or for more requests. Returns true if there is something to read.
@@ -389,22 +393,22 @@ impl<'a> ActiveConnection<'a> {
         draining: &mut watch::Receiver<bool>,
     ) -> Result<bool, CloseReason> {
         let idle = self.shared.limits.idle;
-        let has_room = self.may_serve_next(session);
-        let may_read = !self.closing && self.arrived.is_empty() && has_room;
+        let may_serve = self.may_serve_next(session);
+        let may_read = !self.closing && self.arrived.is_empty() && may_serve;
         // One timer serves both limits on an incomplete frame: the minimum speed and the idle timeout.
         let unfinished = may_read && !self.reader.is_empty();
         // A later response may finish at any time, and must then wait for the first one.
-        let several = self.answers.len() > 1;
+        let several = self.pending_responses.len() > 1;
         let since = Instant::now();
         let check = since + SLOW_AFTER;
-        let expiry = self.active + idle;
+        let expiry = self.last_activity + idle;
         let check = match may_read {
-            true if self.answers.is_empty() => check.min(expiry),
+            true if self.pending_responses.is_empty() => check.min(expiry),
             true => check,
             // Nothing is read now, so a read cannot detect a closed connection.
             false => {
-                let check = since + LEFT_CHECK_INTERVAL;
-                self.paused.map_or(check, |end| end.min(check))
+                let check = since + DISCONNECT_CHECK_INTERVAL;
+                self.paused_until.map_or(check, |end| end.min(check))
             }
         };
         // Shortly before the idle timeout, wake up for any byte.
@@ -412,17 +416,17 @@ impl<'a> ActiveConnection<'a> {
             true => 1,
             false => self.reader.missing(self.shared.limits.receive_buffer),
         };
-        let ends_at_once = !may_read && session.ends_with_peer();
+        let ends_at_once = !may_read && session.cancels_on_disconnect();
         let readable = tokio::select! {
             biased;
             () = self.transport.wait_peer_closed(), if ends_at_once => return Err(CloseReason::Peer),
-            Some(answer) = self.answers.next(), if !self.answers.is_empty() => {
+            Some(response) = self.pending_responses.next(), if !self.pending_responses.is_empty() => {
                 if unfinished {
-                    self.reader.waited(since.elapsed());
+                    self.reader.record_wait(since.elapsed());
                 }
-                self.send_ready(answer).await?;
-                self.active = Instant::now();
-                self.awaited = self.active;
+                self.send_ready(response).await?;
+                self.last_activity = Instant::now();
+                self.awaited_since = self.last_activity;
                 return Ok(false);
             }
             readable = self.transport.readable(missing), if may_read => {
@@ -435,7 +439,7 @@ impl<'a> ActiveConnection<'a> {
                     return Err(CloseReason::Refused);
                 }
                 self.closing = true;
-                let is_idle = self.answers.is_empty() && self.arrived.is_empty();
+                let is_idle = self.pending_responses.is_empty() && self.arrived.is_empty();
                 return if is_idle { Err(CloseReason::Drained) } else { Ok(false) };
             }
             else => return Err(CloseReason::Drained),
@@ -445,19 +449,25 @@ impl<'a> ActiveConnection<'a> {
         }
         let now = Instant::now();
         let is_overdue = |kind: ResponseKind| {
-            now >= self.awaited + kind.unsent_max() && self.holds(kind) && self.shared.responses.is_full(kind)
+            now >= self.awaited_since + kind.unsent_max()
+                && self.holds(kind)
+                && self.shared.responses.is_full(kind)
         };
         if ResponseKind::ALL.into_iter().any(is_overdue) {
             return Err(self.shared.responses.record_close());
         }
-        let is_paused = self.paused.is_some_and(|end| end > now);
+        let is_paused = self.paused_until.is_some_and(|end| end > now);
         // Close a throttled client if others need its memory: its next requests may already have been read,
         // and would hold that memory for the whole pause.
-        if is_paused && self.answers.is_empty() && self.holds_requests() && self.shared.memory.has_waiters() {
+        if is_paused
+            && self.pending_responses.is_empty()
+            && self.holds_requests()
+            && self.shared.memory.has_waiters()
+        {
             return Err(CloseReason::Stalled);
         }
         if unfinished {
-            self.reader.waited(now - since);
+            self.reader.record_wait(now - since);
             // Check the speed even if bytes have just arrived, because an occasional single byte is not
             // progress.
             if self.shared.memory.has_waiters() && self.reader.is_stalled(self.transport.unread()) {
@@ -466,8 +476,8 @@ impl<'a> ActiveConnection<'a> {
             }
         }
         if readable {
-            self.active = now;
-        } else if self.answers.is_empty() && now >= expiry {
+            self.last_activity = now;
+        } else if self.pending_responses.is_empty() && now >= expiry {
             return Err(CloseReason::Idle);
         }
         Ok(readable)

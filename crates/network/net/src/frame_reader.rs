@@ -107,7 +107,7 @@ impl FrameReader {
     }
 
     /// Adds time that the connection waited for the rest of the current frame.
-    pub(crate) fn waited(&mut self, time: Duration) {
+    pub(crate) fn record_wait(&mut self, time: Duration) {
         let read = self.partial.as_ref().map_or(0, |partial| partial.filled);
         self.progress.add_wait(time, read);
     }
@@ -154,7 +154,7 @@ impl FrameReader {
         out: &mut VecDeque<ReceivedFrame>,
     ) -> Result<(), FrameError> {
         if let Some(partial) = &mut self.partial {
-            partial.make_room(transport, memory, self.progress.is_fast()).await;
+            partial.grow_if_full(transport, memory, self.progress.is_fast()).await;
             let end = partial.buf.capacity().min(partial.len);
             let n = read_some(transport, &mut partial.buf.as_mut()[partial.filled..end])?;
             partial.filled += n;
@@ -176,11 +176,11 @@ impl FrameReader {
         // no memory.
         let mut permit = memory.reserve_read(may_borrow).await;
         let borrowed = || announced.map_or(0, |len| len + 4).clamp(FIRST_READ, SMALL_READ);
-        let most = permit.as_ref().map_or_else(borrowed, OwnedSemaphorePermit::num_permits);
-        let mut buf = memory.pool.take(most);
+        let read_limit = permit.as_ref().map_or_else(borrowed, OwnedSemaphorePermit::num_permits);
+        let mut buf = memory.pool.take(read_limit);
         let kept = self.head.len();
         buf.as_mut()[..kept].copy_from_slice(&self.head);
-        let n = read_some(transport, &mut buf.as_mut()[kept..most])?;
+        let n = read_some(transport, &mut buf.as_mut()[kept..read_limit])?;
         self.head.clear();
         let mut data = &buf.as_ref()[..kept + n];
         while let Some(len) = frame_len(data, max)? {
@@ -205,8 +205,9 @@ impl FrameReader {
 
     /// True if enough of a large frame has arrived for it to get its own buffer and reservation.
     fn needs_buffer(&self, len: usize, transport: &Transport, memory: &RequestMemory) -> bool {
-        let has_come = || self.head.len() >= FIRST_READ && self.head.len() + transport.unread() >= SMALL_READ;
-        self.head.len() >= SMALL_READ || (len > POOLED_MIN && memory.is_scarce() && has_come())
+        let has_arrived =
+            || self.head.len() >= FIRST_READ && self.head.len() + transport.unread() >= SMALL_READ;
+        self.head.len() >= SMALL_READ || (len > POOLED_MIN && memory.is_scarce() && has_arrived())
     }
 
     /// Waits for memory, and moves `head` into the buffer of its frame of `len` bytes.
@@ -271,7 +272,7 @@ impl PartialFrame {
     }
 
     /// Replaces a full buffer by a larger one, waiting for memory if necessary.
-    async fn make_room(&mut self, transport: &Transport, memory: &RequestMemory, is_fast: bool) {
+    async fn grow_if_full(&mut self, transport: &Transport, memory: &RequestMemory, is_fast: bool) {
         if self.filled < self.buf.capacity() {
             return;
         }

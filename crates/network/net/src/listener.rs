@@ -87,7 +87,7 @@ pub struct BoundListener {
     name: Arc<str>,
     protocol: SecurityProtocol,
     tls: Option<Arc<Tls>>,
-    remote: RemoteCongestionControl,
+    congestion_control: RemoteCongestionControl,
 }
 
 impl BoundListener {
@@ -126,10 +126,10 @@ pub async fn bind(listener: &Listener, limits: &Limits) -> Result<BoundListener,
     let mut last = None;
     for addr in addrs {
         match open(addr, limits) {
-            Ok((bound, remote)) => {
+            Ok((bound, congestion_control)) => {
                 let protocol = listener.protocol;
                 let tls = listener.tls.clone();
-                return Ok(BoundListener { listener: bound, name, protocol, tls, remote });
+                return Ok(BoundListener { listener: bound, name, protocol, tls, congestion_control });
             }
             // Stop if the port is in use. Binding only the IPv4 address would hide the conflict.
             Err(e) if e.kind() == io::ErrorKind::AddrInUse => return Err(bind_error(name, addr, e)),
@@ -174,9 +174,9 @@ fn open(addr: SocketAddr, limits: &Limits) -> io::Result<(TcpListener, RemoteCon
     sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(&socket, KEEPALIVE_PROBES)?;
     socket.bind(&addr.into())?;
-    let remote = pacing::disable_pacing(&socket);
+    let congestion_control = pacing::disable_pacing(&socket);
     socket.listen(i32::try_from(limits.backlog).unwrap_or(i32::MAX))?;
-    Ok((TcpListener::from_std(socket.into())?, remote))
+    Ok((TcpListener::from_std(socket.into())?, congestion_control))
 }
 
 /// Accepts the connections of a listener until it closes.
@@ -184,42 +184,42 @@ pub(crate) async fn accept(bound: BoundListener, shared: Arc<ListenerState>, adm
     let mut draining = shared.draining.clone();
     let refused = Arc::new(Semaphore::new(MAX_REFUSED));
     loop {
-        if let Some(crowding) = shared.limits.socket_buffer_limits {
-            crowding.apply(&bound.listener, admission.total());
+        if let Some(buffer_limits) = shared.limits.socket_buffer_limits {
+            buffer_limits.apply(&bound.listener, admission.total());
         }
         let next = async {
-            let room = admission.reserve_slot(&bound.name).await;
-            (bound.listener.accept().await, room)
+            let slot = admission.reserve_slot(&bound.name).await;
+            (bound.listener.accept().await, slot)
         };
-        let (accepted, room) = tokio::select! {
+        let (accepted, slot) = tokio::select! {
             accepted = next => accepted,
             () = drain_begins(&mut draining) => return,
         };
         match accepted {
             Ok((stream, peer)) => {
                 let ip = peer.ip().to_canonical();
-                let delay = admission.arrivals.delay(admission.now(), &bound.name);
+                let delay = admission.rate_limiter.charge_listener(admission.now(), &bound.name);
                 if !delay.is_zero() {
                     tokio::select! {
                         () = sleep(delay) => {}
                         () = drain_begins(&mut draining) => return,
                     }
                 }
-                if let Some(delay) = admission.arrivals.refusal(admission.now(), &bound.name, ip) {
+                if let Some(delay) = admission.rate_limiter.charge_address(admission.now(), &bound.name, ip) {
                     debug!("Connection from {peer} will be closed: its address connects too often");
-                    drop(room);
+                    drop(slot);
                     reset_at_close(&stream);
                     let held = refused.clone().try_acquire_owned();
                     // If too many refused connections are open already, this one is closed immediately.
-                    if let Ok(place) = held {
+                    if let Ok(permit) = held {
                         spawn_job(async move {
                             sleep(delay).await;
-                            drop((stream, place));
+                            drop((stream, permit));
                         });
                     }
                     continue;
                 }
-                match admission.admit(ip, room) {
+                match admission.admit(ip, slot) {
                     Some(admitted) => start(stream, peer, &bound, shared.clone(), admitted),
                     None => {
                         debug!("Connection from {peer} closed: max.connections.per.ip is reached");
@@ -260,7 +260,7 @@ fn start(
         debug!("Connection from {peer} lost: {e}");
         return;
     }
-    bound.remote.restore(&stream, peer);
+    bound.congestion_control.restore(&stream, peer);
     let info = ConnectionInfo {
         id: admitted.id,
         listener: bound.name.clone(),
@@ -304,8 +304,8 @@ async fn handshake(
     let config =
         tls.server().ok_or_else(|| CloseReason::Handshake("the listener has no certificate".into()))?;
     let mut draining = shared.draining.clone();
-    let turns = tls.asks_for_certificates().then_some(&*shared.turns.handshakes);
-    let accept = Transport::accept(stream, config.clone(), &shared.memory, turns);
+    let handshake_permits = tls.asks_for_certificates().then_some(&*shared.permits.handshakes);
+    let accept = Transport::accept(stream, config.clone(), &shared.memory, handshake_permits);
     let accepted = tokio::select! {
         accepted = timeout(shared.limits.handshake, accept) => accepted,
         () = drain_begins(&mut draining) => return Err(CloseReason::Drained),

@@ -126,14 +126,14 @@ impl RequestMemory {
     }
 
     /// True if the rate limit permits a memory warning about this client now.
-    pub(crate) fn warns_about(&self, client: SocketAddr) -> bool {
+    pub(crate) fn should_warn_about(&self, client: SocketAddr) -> bool {
         self.warnings.admits(client, self.since.elapsed().into())
     }
 
     /// Logs a warning about a client after [`LONG_WAIT`]. Never completes.
     pub(crate) async fn report_wait(&self, client: impl FnOnce() -> Option<SocketAddr>) -> Infallible {
         sleep(LONG_WAIT).await;
-        if let Some(client) = client().filter(|client| self.warns_about(*client)) {
+        if let Some(client) = client().filter(|client| self.should_warn_about(*client)) {
             warn!(
                 "A request of {client} has waited {LONG_WAIT:?} for memory. If the disks are not slow, give \
                  the node more memory (ottla.memory.bytes, queued.max.request.bytes)"

@@ -41,7 +41,7 @@ pub(crate) struct Response {
     /// True if the response was dropped for lack of memory, which ends the connection.
     is_dropped: bool,
     permit: OwnedSemaphorePermit,
-    ready: ResponseAccounting,
+    accounting: ResponseAccounting,
 }
 
 /// Responses that are sent in one write, in their order.
@@ -57,27 +57,27 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     /// Collects a response, and all following ones that are ready.
-    pub(crate) fn of_ready(first: Response, answers: &mut PendingResponses) -> Self {
+    pub(crate) fn of_ready(first: Response, pending_responses: &mut PendingResponses) -> Self {
         let mut outbox = Self::default();
         outbox.push(first);
         // The caller polls the responses again before it waits, so no wake-up is lost.
         while !outbox.is_full()
-            && let Some(Some(next)) = answers.next().now_or_never()
+            && let Some(Some(next)) = pending_responses.next().now_or_never()
         {
             outbox.push(next);
         }
         outbox
     }
 
-    pub(crate) fn push(&mut self, answer: Response) {
-        let Response { frame, last, is_dropped, permit, ready } = answer;
+    pub(crate) fn push(&mut self, response: Response) {
+        let Response { frame, last, is_dropped, permit, accounting } = response;
         if let Some(frame) = frame {
             self.bytes += frame.len();
             self.frame.0.extend(frame.0);
         }
         self.last |= last;
         self.has_dropped |= is_dropped;
-        self.held.push((permit, ready));
+        self.held.push((permit, accounting));
     }
 
     /// True if there is nothing to write.
@@ -104,7 +104,7 @@ impl Outbox {
             // block the requests of others.
             let scarce = if holds_more || held > SMALL_READ { UNREAD_SCARCE } else { shared.limits.idle };
             let limits = WriteLimits { idle: shared.limits.idle, scarce, memory: &shared.memory };
-            let counted = self.held.iter().filter_map(|(_, ready)| ready.counted.as_ref());
+            let counted = self.held.iter().filter_map(|(_, accounting)| accounting.reservation.as_ref());
             let largest = counted.max_by_key(|counted| counted.bytes).map(|counted| counted.kind);
             let mut write = pin!(transport.write(self.frame, limits));
             let metered = poll_fn(|cx| {
@@ -142,7 +142,7 @@ pub(crate) struct QueuedResponseCounts {
 /// Accounts for a finished response until it is sent.
 struct ResponseAccounting {
     bytes: usize,
-    counted: Option<ResponseReservation>,
+    reservation: Option<ResponseReservation>,
     queued: Option<Arc<QueuedResponseCounts>>,
 }
 
@@ -158,8 +158,8 @@ impl Response {
     ) -> Self {
         let is_dropped = frame.as_ref().is_some_and(|frame| responses.must_drop(frame));
         let frame = if is_dropped { None } else { frame };
-        let ready = ResponseAccounting::count(frame.as_ref(), responses, queued);
-        Self { frame, last: last || is_dropped, is_dropped, permit, ready }
+        let accounting = ResponseAccounting::count(frame.as_ref(), responses, queued);
+        Self { frame, last: last || is_dropped, is_dropped, permit, accounting }
     }
 }
 
@@ -170,14 +170,14 @@ impl ResponseAccounting {
         responses: &Arc<ResponseMemory>,
         queued: Option<Arc<QueuedResponseCounts>>,
     ) -> Self {
-        let (bytes, counted) = frame.map_or((0, None), |frame| (frame.len(), responses.count(frame)));
+        let (bytes, reservation) = frame.map_or((0, None), |frame| (frame.len(), responses.charge(frame)));
         if let Some(queued) = &queued {
             queued.bytes.fetch_add(bytes, Ordering::Relaxed);
-            if let Some(counted) = &counted {
-                queued.counted[counted.kind as usize].fetch_add(1, Ordering::Relaxed);
+            if let Some(reservation) = &reservation {
+                queued.counted[reservation.kind as usize].fetch_add(1, Ordering::Relaxed);
             }
         }
-        Self { bytes, counted, queued }
+        Self { bytes, reservation, queued }
     }
 }
 
@@ -185,7 +185,7 @@ impl Drop for ResponseAccounting {
     fn drop(&mut self) {
         if let Some(queued) = &self.queued {
             queued.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-            if let Some(counted) = &self.counted {
+            if let Some(counted) = &self.reservation {
                 queued.counted[counted.kind as usize].fetch_sub(1, Ordering::Relaxed);
             }
         }

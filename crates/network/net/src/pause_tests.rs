@@ -4,7 +4,7 @@
 use ottla_security_core::quotas::Window;
 use tokio::{net::TcpSocket, time::timeout};
 
-use super::{AcceptRates, connection::LEFT_CHECK_INTERVAL, tests::*};
+use super::{AcceptRates, connection::DISCONNECT_CHECK_INTERVAL, tests::*};
 
 /// Timeout that only a hanging test reaches.
 const HANGS: Duration = Duration::from_secs(20);
@@ -75,7 +75,7 @@ async fn sends_earlier_answers_even_if_memory_is_scarce() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     // The server checks paused connections in this interval.
-    assert!(timeout(2 * LEFT_CHECK_INTERVAL, closed(&mut client)).await.is_err());
+    assert!(timeout(2 * DISCONNECT_CHECK_INTERVAL, closed(&mut client)).await.is_err());
     world.service.go.add_permits(1);
     assert_eq!(timeout(HANGS, receive(&mut client)).await.expect("the first answer"), b"w1");
     assert_eq!(timeout(HANGS, receive(&mut client)).await.expect("the second answer"), LONG);

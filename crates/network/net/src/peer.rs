@@ -174,9 +174,9 @@ pub enum PeerError {
 
 /// A node that receives requests. Clones share the connection.
 #[derive(Clone)]
-pub struct Peer(Arc<Inner>);
+pub struct Peer(Arc<PeerShared>);
 
-struct Inner {
+struct PeerShared {
     target: Arc<Target>,
     options: PeerOptions,
     pool: Arc<BufferPool>,
@@ -186,7 +186,7 @@ struct Inner {
     /// Wakes and fails the requests that are waiting for a connection.
     closed: Notify,
     /// The latest connection.
-    link: parking_lot::Mutex<Option<Arc<PeerConnection>>>,
+    connection: parking_lot::Mutex<Option<Arc<PeerConnection>>>,
 }
 
 impl std::fmt::Debug for Peer {
@@ -210,8 +210,15 @@ impl Peer {
         pool: Arc<BufferPool>,
     ) -> Self {
         let target = options.network.target(id, host, port);
-        let link = parking_lot::Mutex::default();
-        Self(Arc::new(Inner { target, options, pool, attempts: Arc::default(), closed: Notify::new(), link }))
+        let connection = parking_lot::Mutex::default();
+        Self(Arc::new(PeerShared {
+            target,
+            options,
+            pool,
+            attempts: Arc::default(),
+            closed: Notify::new(),
+            connection,
+        }))
     }
 
     /// Returns host and port.
@@ -266,54 +273,57 @@ impl Peer {
     ) -> BoxFuture<'a, Result<AnyResponse, PeerError>> {
         let AnyRequest { key, encode } = request;
         Box::pin(async move {
-            let Inner { target, options, closed, .. } = &*self.0;
-            let link = match self.open_link() {
-                Some(link) => link,
+            let PeerShared { target, options, closed, .. } = &*self.0;
+            let connection = match self.open_connection() {
+                Some(connection) => connection,
                 None => tokio::select! {
                     biased;
-                    link = self.link().boxed() => link?,
+                    connection = self.connection().boxed() => connection?,
                     () = closed.notified() => return Err(PeerError::Disconnected),
                     () = self.stalled(limit, None) => return Err(PeerError::TimedOut),
                 },
             };
-            let version = link.common_version(key, versions).inspect_err(|_| {
+            let version = connection.common_version(key, versions).inspect_err(|_| {
                 // This may be the wrong node: a broker may have taken over a controller's address, or vice
                 // versa. A missing private API, however, only shows that the peer runs Kafka or another
                 // release.
                 if key < PRIVATE_KEYS {
-                    self.doubt(&link);
+                    self.record_suspect_response(&connection);
                 }
             })?;
-            let encoded = encode(&link, version, &options.client_id)?;
+            let encoded = encode(&connection, version, &options.client_id)?;
             let body = tokio::select! {
                 biased;
-                body = link.exchange(encoded) => body,
-                () = self.stalled(limit, Some(&link)) => {
+                body = connection.exchange(encoded) => body,
+                () = self.stalled(limit, Some(&connection)) => {
                     // Responses come in order, so the responses to later requests would not come either.
                     debug!("{self:?}: no answer to API key {key} in time");
-                    link.close();
+                    connection.close();
                     Err(PeerError::TimedOut)
                 }
             };
             let body = body.inspect_err(|error| {
                 if !matches!(error, PeerError::TooLong(..)) {
-                    target.failed(options);
+                    target.record_failure(options);
                 }
             })?;
-            target.succeeded();
-            Ok(AnyResponse { link, version, body })
+            target.record_response();
+            Ok(AnyResponse { connection, version, body })
         })
     }
 
     /// Completes after `limit` without progress, or sooner if the peer is a broker that was fenced or
     /// replaced.
-    async fn stalled(&self, limit: Duration, link: Option<&PeerConnection>) {
-        let Inner { target, options, .. } = &*self.0;
-        let is_deposed = || options.network.has_lost_role(target.id, link.and_then(|link| link.epoch));
-        let mut transferred = link.map(|link| link.meter.read()).unwrap_or_default();
+    async fn stalled(&self, limit: Duration, connection: Option<&PeerConnection>) {
+        let PeerShared { target, options, .. } = &*self.0;
+        let is_deposed =
+            || options.network.has_lost_role(target.id, connection.and_then(|connection| connection.epoch));
+        let mut transferred = connection.map(|connection| connection.meter.read()).unwrap_or_default();
         let mut timeout = ProgressTimeout::new(limit);
         loop {
-            timeout.wait(|| link.map_or(0, |link| link.meter.progress(&mut transferred))).await;
+            timeout
+                .wait(|| connection.map_or(0, |connection| connection.meter.progress(&mut transferred)))
+                .await;
             if timeout.is_over() || (timeout.used() >= DEPOSED_TIMEOUT && is_deposed()) {
                 return;
             }
@@ -329,10 +339,10 @@ impl Peer {
         &self,
         response: AnyResponse,
     ) -> Result<(i16, R::Response), PeerError> {
-        let AnyResponse { link, version, body } = response;
-        let response = link.decode::<R>(version, body)?;
-        if !link.is_verified && wrong_node::is_refusal(version, &response) {
-            self.doubt(&link);
+        let AnyResponse { connection, version, body } = response;
+        let response = connection.decode::<R>(version, body)?;
+        if !connection.is_verified && wrong_node::is_refusal(version, &response) {
+            self.record_suspect_response(&connection);
         }
         Ok((version, response))
     }
@@ -340,25 +350,25 @@ impl Peer {
     /// Reports that the latest response may have come from the wrong node. After 3 s of only such responses,
     /// the connection is replaced.
     pub fn suspect_wrong_node(&self) {
-        if let Some(link) = self.open_link() {
-            self.doubt(&link);
+        if let Some(connection) = self.open_connection() {
+            self.record_suspect_response(&connection);
         }
     }
 
     /// Records a response that may have come from the wrong node, and resolves the host name again. If such
     /// responses persist, the next connection tries another address first. Does nothing unless this process
     /// is a node.
-    fn doubt(&self, link: &PeerConnection) {
-        let Inner { target, options, .. } = &*self.0;
+    fn record_suspect_response(&self, connection: &PeerConnection) {
+        let PeerShared { target, options, .. } = &*self.0;
         if options.network.cluster_id.is_none() {
             return;
         }
         if target.has_host_name() {
-            options.network.names.refresh(&target.address.0);
+            options.network.dns.refresh(&target.address.0);
         }
-        if link.refused() {
-            debug!("{self:?}: replacing the connection to {}, which refuses all requests", link.socket);
-            *target.suspect.lock() = Some(link.socket);
+        if connection.record_refusal() {
+            debug!("{self:?}: replacing the connection to {}, which refuses all requests", connection.socket);
+            *target.suspect.lock() = Some(connection.socket);
         }
     }
 
@@ -366,20 +376,20 @@ impl Peer {
     /// connects again.
     pub fn close(&self) {
         self.0.closed.notify_waiters();
-        if let Some(link) = self.0.link.lock().take() {
-            link.close();
+        if let Some(connection) = self.0.connection.lock().take() {
+            connection.close();
         }
     }
 
-    fn open_link(&self) -> Option<Arc<PeerConnection>> {
-        self.0.link.lock().clone().filter(|link| link.is_open())
+    fn open_connection(&self) -> Option<Arc<PeerConnection>> {
+        self.0.connection.lock().clone().filter(|connection| connection.is_open())
     }
 }
 
-impl Drop for Inner {
+impl Drop for PeerShared {
     fn drop(&mut self) {
-        if let Some(link) = self.link.get_mut().take() {
-            link.close();
+        if let Some(connection) = self.connection.get_mut().take() {
+            connection.close();
         }
     }
 }

@@ -66,7 +66,7 @@ impl ResponseMemory {
 
     /// Charges a response to the budget until the returned guard is dropped. Returns `None` for a small
     /// response.
-    pub(crate) fn count(self: &Arc<Self>, frame: &Frame) -> Option<ResponseReservation> {
+    pub(crate) fn charge(self: &Arc<Self>, frame: &Frame) -> Option<ResponseReservation> {
         let in_memory = frame.0.iter().filter(|part| matches!(part, FramePart::Bytes(_)));
         let bytes = Some(in_memory.map(FramePart::len).sum()).filter(|bytes| *bytes >= COUNTED_MIN)?;
         // Only the responses to Fetch have several parts.

@@ -87,7 +87,7 @@ impl Server {
             limits: self.limits.clone(),
             memory: self.memory.clone(),
             responses: self.responses.clone(),
-            turns: CallPermits::new(),
+            permits: CallPermits::new(),
             draining: receiver,
         });
         let name = bound.name().clone();

@@ -68,8 +68,8 @@ impl CallOutcome {
         change: impl FnOnce(BoxFuture<'static, Option<Frame>>) -> BoxFuture<'static, Option<Frame>>,
     ) -> Self {
         match self {
-            Self::Later { answer, retained_bytes, next } => {
-                Self::Later { answer: change(answer), retained_bytes, next }
+            Self::Later { answer: response, retained_bytes, next } => {
+                Self::Later { answer: change(response), retained_bytes, next }
             }
             other => other,
         }

@@ -39,7 +39,7 @@ pub(crate) struct ListenerState {
     pub(crate) limits: Limits,
     pub(crate) memory: Arc<RequestMemory>,
     pub(crate) responses: Arc<ResponseMemory>,
-    pub(crate) turns: CallPermits,
+    pub(crate) permits: CallPermits,
     /// True once shutdown has begun. A notification with the value false cancels the waiting requests
     /// instead. One channel carries both signals, so that a waiting request has to register only one waker.
     pub(crate) draining: watch::Receiver<bool>,
@@ -73,15 +73,15 @@ impl CallPermits {
 
 impl ListenerState {
     /// Waits until a call may start. The caller must keep the returned guard until the call ends.
-    pub(crate) async fn turn(&self, work: WorkClass) -> CallPermit {
+    pub(crate) async fn acquire_permit(&self, work: WorkClass) -> CallPermit {
         match work {
             WorkClass::Quick | WorkClass::Query => CallPermit::Free,
             WorkClass::Authentication => {
-                CallPermit::Held { _permit: self.turns.authentications.clone().acquire_owned().await.ok() }
+                CallPermit::Held { _permit: self.permits.authentications.clone().acquire_owned().await.ok() }
             }
-            WorkClass::Large => turn(&self.turns.large, None).await,
-            WorkClass::Cluster => turn(&self.turns.cluster, None).await,
-            WorkClass::Long => turn(&self.turns.long, Some(&self.responses)).await,
+            WorkClass::Large => turn(&self.permits.large, None).await,
+            WorkClass::Cluster => turn(&self.permits.cluster, None).await,
+            WorkClass::Long => turn(&self.permits.long, Some(&self.responses)).await,
         }
     }
 
@@ -91,11 +91,11 @@ impl ListenerState {
         let outcome = block_in_place_if(!work.is_quick(), || session.call(frame));
         match work {
             WorkClass::Quick | WorkClass::Query | WorkClass::Authentication => outcome,
-            WorkClass::Large | WorkClass::Cluster => outcome.map_later(|mut answer| {
-                poll_fn(move |context| block_in_place(|| answer.poll_unpin(context))).boxed()
+            WorkClass::Large | WorkClass::Cluster => outcome.map_later(|mut response| {
+                poll_fn(move |context| block_in_place(|| response.poll_unpin(context))).boxed()
             }),
-            WorkClass::Long => outcome.map_later(|answer| {
-                finish_in_turns(answer, self.turns.long.clone(), self.responses.clone()).boxed()
+            WorkClass::Long => outcome.map_later(|response| {
+                finish_with_permits(response, self.permits.long.clone(), self.responses.clone()).boxed()
             }),
         }
     }
@@ -103,8 +103,8 @@ impl ListenerState {
 
 /// Waits for a permit, and then for free capacity in `responses`. The permit is released when the returned
 /// guard is dropped, or after [`PERMIT_HOLD_MAX`] at the latest.
-async fn turn(turns: &Arc<Semaphore>, responses: Option<&ResponseMemory>) -> CallPermit {
-    let permit = turns.clone().acquire_owned().await;
+async fn turn(semaphore: &Arc<Semaphore>, responses: Option<&ResponseMemory>) -> CallPermit {
+    let permit = semaphore.clone().acquire_owned().await;
     if let Some(responses) = responses {
         responses.wait_for_capacity().await;
     }
@@ -134,15 +134,15 @@ impl Drop for CallPermit {
 
 /// Drives the response future of a long request to completion. Each poll needs a permit, because any of them
 /// may be the one that builds the response.
-async fn finish_in_turns(
-    mut answer: BoxFuture<'static, Option<Frame>>,
-    turns: Arc<Semaphore>,
+async fn finish_with_permits(
+    mut response: BoxFuture<'static, Option<Frame>>,
+    semaphore: Arc<Semaphore>,
     responses: Arc<ResponseMemory>,
 ) -> Option<Frame> {
     loop {
-        let turn = turn(&turns, Some(&responses)).await;
-        let step = poll_fn(|context| Poll::Ready(block_in_place(|| answer.poll_unpin(context)))).await;
-        drop(turn);
+        let permit = turn(&semaphore, Some(&responses)).await;
+        let step = poll_fn(|context| Poll::Ready(block_in_place(|| response.poll_unpin(context)))).await;
+        drop(permit);
         if let Poll::Ready(frame) = step {
             return frame;
         }

@@ -77,7 +77,7 @@ struct ActiveTlsSettings {
 struct Stores {
     files: Vec<FileState>,
     settings: Settings,
-    rules: PrincipalRules,
+    principal_rules: PrincipalRules,
 }
 
 /// Revocation lists, and the files that they were read from.
@@ -108,20 +108,23 @@ impl Tls {
     /// The new revocation lists, or the other new settings, are unusable. The two are updated independently,
     /// so only the one that failed keeps its old state.
     pub fn update(&self, config: TlsConfig) -> Result<bool, TlsError> {
-        let now = self.current.load_full();
+        let current = self.current.load_full();
         let error = |problem| TlsError::new(&self.listener, problem);
-        let new_stores = self.next_stores(&now.stores, config.clone());
-        let stores = new_stores.as_ref().unwrap_or(&now.stores).clone();
-        let is_unchanged = now.lists.files == states(&config.revocation_lists);
-        let new_lists =
-            if is_unchanged { Ok(now.lists.clone()) } else { LoadedRevocationLists::read(&stores, &config) };
-        let lists = new_lists.as_ref().unwrap_or(&now.lists).clone();
+        let new_stores = self.next_stores(&current.stores, config.clone());
+        let stores = new_stores.as_ref().unwrap_or(&current.stores).clone();
+        let is_unchanged = current.lists.files == states(&config.revocation_lists);
+        let new_lists = if is_unchanged {
+            Ok(current.lists.clone())
+        } else {
+            LoadedRevocationLists::read(&stores, &config)
+        };
+        let lists = new_lists.as_ref().unwrap_or(&current.lists).clone();
         self.has_unusable_lists.store(new_lists.is_err(), Relaxed);
-        let has_new_lists = !Arc::ptr_eq(&lists, &now.lists);
+        let has_new_lists = !Arc::ptr_eq(&lists, &current.lists);
         if has_new_lists {
-            lists.log(&self.listener, &stores, &now.lists);
+            lists.log(&self.listener, &stores, &current.lists);
         }
-        let has_changed = has_new_lists || !Arc::ptr_eq(&stores, &now.stores);
+        let has_changed = has_new_lists || !Arc::ptr_eq(&stores, &current.stores);
         if has_changed {
             self.current.store(Arc::new(ActiveTlsSettings::new(stores, lists, self.accepts).map_err(error)?));
         }
@@ -129,14 +132,14 @@ impl Tls {
     }
 
     /// Reads changed settings and stores, and checks whether they may replace the current ones.
-    fn next_stores(&self, now: &Arc<Stores>, config: TlsConfig) -> Result<Arc<Stores>, SettingsError> {
-        if *now.settings.config() == config && now.files == Stores::states(&config) {
-            return Ok(now.clone());
+    fn next_stores(&self, current: &Arc<Stores>, config: TlsConfig) -> Result<Arc<Stores>, SettingsError> {
+        if *current.settings.config() == config && current.files == Stores::states(&config) {
+            return Ok(current.clone());
         }
         let next = Stores::read(&self.listener, config)?;
         // Stores that pass this check can be combined with any lists.
         ActiveTlsSettings::new(next.clone(), Arc::default(), self.accepts)?;
-        check_certificate_names(&now.settings.names(), &next.settings.names(), next.settings.config())
+        check_certificate_names(&current.settings.names(), &next.settings.names(), next.settings.config())
             .map_err(SettingsError)?;
         Ok(next)
     }
@@ -147,14 +150,14 @@ impl Tls {
     /// # Errors
     /// The reason why they cannot be used.
     pub fn validate(&self, config: TlsConfig, is_between_brokers: bool) -> Result<(), TlsError> {
-        let now = self.current.load_full();
-        if *now.stores.settings.config() == config {
+        let current = self.current.load_full();
+        if *current.stores.settings.config() == config {
             return Ok(());
         }
         let error = |problem| TlsError::new(&self.listener, problem);
-        let next = self.next_stores(&now.stores, config).map_err(error)?;
+        let next = self.next_stores(&current.stores, config).map_err(error)?;
         if is_between_brokers {
-            compatibility::check(&now.stores.settings, &next.settings).map_err(error)?;
+            compatibility::check(&current.stores.settings, &next.settings).map_err(error)?;
         }
         LoadedRevocationLists::read(&next, next.settings.config()).map(drop).map_err(error)
     }
@@ -183,9 +186,9 @@ impl Tls {
     /// True if a certificate that was accepted under `config` may have been revoked since: there are
     /// revocation lists, and `config` is no longer the current configuration.
     pub(crate) fn may_have_revoked_since(&self, config: &Arc<ServerConfig>) -> bool {
-        let now = self.current.load();
-        !now.lists.revoked.is_empty()
-            && !now.server.as_ref().is_some_and(|newest| Arc::ptr_eq(newest, config))
+        let current = self.current.load();
+        !current.lists.revoked.is_empty()
+            && !current.server.as_ref().is_some_and(|newest| Arc::ptr_eq(newest, config))
     }
 
     /// Returns the settings for connections to other nodes.
@@ -217,7 +220,7 @@ impl Tls {
     pub fn user(&self, certificate: &[u8]) -> Result<String, String> {
         let names = CertificateNames::read(certificate).ok_or("the certificate's names are malformed")?;
         let name = names.subject;
-        self.current.load().stores.rules.user(&name).map_err(|why| {
+        self.current.load().stores.principal_rules.user(&name).map_err(|why| {
             format!("Failed to map name for '{name}' based on SSL principal mapping rules. {why}")
         })
     }
@@ -252,9 +255,9 @@ impl Stores {
         // two reads.
         let files = Self::states(&config);
         let settings = Settings::read(listener, config, &read_file)?;
-        let rules = PrincipalRules::parse(&settings.config().principal_rules)
+        let principal_rules = PrincipalRules::parse(&settings.config().principal_rules)
             .map_err(|why| SettingsError(format!("ssl.principal.mapping.rules: {why}")))?;
-        Ok(Arc::new(Self { files, settings, rules }))
+        Ok(Arc::new(Self { files, settings, principal_rules }))
     }
 
     fn states(config: &TlsConfig) -> Vec<FileState> {
@@ -273,9 +276,9 @@ impl LoadedRevocationLists {
         if self.revoked.is_empty() {
             return;
         }
-        let known: BTreeSet<_> = stores.settings.ca_names().chain(old.revoked.issuers()).collect();
+        let ca_names: BTreeSet<_> = stores.settings.ca_names().chain(old.revoked.issuers()).collect();
         let listed: BTreeSet<_> = self.revoked.issuers().collect();
-        for ca in known.difference(&listed) {
+        for ca in ca_names.difference(&listed) {
             warn!(
                 "Listener {listener}: the CA {ca} has no list in {REVOCATION_LISTS}, so its certificates are refused. \
                  Add its current list"

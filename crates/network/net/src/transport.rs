@@ -171,16 +171,16 @@ impl Transport {
     /// writes.
     async fn write_parts(&self, parts: &mut [FramePart], limits: WriteLimits<'_>) -> io::Result<()> {
         let mut at = 0;
-        let mut slice = TimeSlice::begin();
+        let mut time_slice = TimeSlice::begin();
         while at < parts.len() {
             if let FramePart::File { file, offset, len } = &parts[at]
                 && *len > INLINE_FILE
             {
-                self.write_file(file, *offset, *len, limits, &mut slice).await?;
+                self.write_file(file, *offset, *len, limits, &mut time_slice).await?;
                 at += 1;
             } else {
                 let end = at + read_short_ranges(&mut parts[at..])?;
-                self.write_bytes(&mut parts[at..end], limits, &mut slice).await?;
+                self.write_bytes(&mut parts[at..end], limits, &mut time_slice).await?;
                 // Free the sent buffers now, rather than when the whole frame has been sent.
                 parts[at..end].fill(FramePart::Bytes(Bytes::new()));
                 at = end;
@@ -193,10 +193,10 @@ impl Transport {
         &self,
         parts: &mut [FramePart],
         limits: WriteLimits<'_>,
-        slice: &mut TimeSlice,
+        time_slice: &mut TimeSlice,
     ) -> io::Result<()> {
         loop {
-            slice.yield_if_over().await;
+            time_slice.yield_if_over().await;
             let written = {
                 let slices: SmallVec<[IoSlice<'_>; IOVECS]> = parts
                     .iter()
@@ -228,13 +228,13 @@ impl Transport {
         offset: u64,
         len: usize,
         limits: WriteLimits<'_>,
-        slice: &mut TimeSlice,
+        time_slice: &mut TimeSlice,
     ) -> io::Result<()> {
         let mut at = offset;
         let end = offset + len as u64;
         let mut is_cold = true;
         while at < end {
-            slice.yield_if_over().await;
+            time_slice.yield_if_over().await;
             let left = usize::try_from(end - at).unwrap_or(usize::MAX).min(SENDFILE_MAX);
             let sent = self.stream.try_io(Interest::WRITABLE, || {
                 on_disk(|| {

@@ -41,15 +41,15 @@ pub(crate) fn connect(login: &KerberosLogin, host: &str) -> Result<Box<dyn Secur
     Ok(Box::new(Context::new(credential, Some(service))))
 }
 
-/// Acquires the credential of a client if `connects` is true, and otherwise that of a server. `store` gives
+/// Acquires the credential of a client if `is_client` is true, and otherwise that of a server. `store` gives
 /// the locations of the keytab and the ticket cache.
 fn credential(
     identity: &KerberosIdentity,
-    connects: bool,
+    is_client: bool,
     store: &[(&str, String)],
 ) -> Result<Credential, String> {
-    let found = Credential::acquire(Library::load()?, identity.principal.as_deref(), connects, store);
-    found.map_err(|why| match &identity.keytab {
+    let acquired = Credential::acquire(Library::load()?, identity.principal.as_deref(), is_client, store);
+    acquired.map_err(|why| match &identity.keytab {
         Some(path) => format!("the keytab {path} cannot be used: {why}"),
         None => format!("the system has no Kerberos credentials for this process: {why}"),
     })

@@ -73,17 +73,17 @@ impl Tokens {
                 return Ok(unsigned_token(claims, clock.wall(), *seconds));
             }
             TokenSource::File(path) => {
-                let place = |why| format!("the token file {path}: {why}");
-                let text = String::from_utf8(file(path).await.map_err(place)?);
-                return text.map(|text| text.trim().to_owned()).map_err(|e| place(e.to_string()));
+                let describe_error = |why| format!("the token file {path}: {why}");
+                let text = String::from_utf8(file(path).await.map_err(describe_error)?);
+                return text.map(|text| text.trim().to_owned()).map_err(|e| describe_error(e.to_string()));
             }
             TokenSource::Provider(provider) => provider,
         };
         let mut state = self.last.lock().await;
-        let (known, last) = &mut *state;
+        let (cached_provider, last) = &mut *state;
         // The configuration may name another provider now.
-        if known.as_ref() != Some(provider) {
-            *known = Some(provider.clone());
+        if cached_provider.as_ref() != Some(provider) {
+            *cached_provider = Some(provider.clone());
             *last = CachedToken::None;
         }
         let wall = clock.wall();

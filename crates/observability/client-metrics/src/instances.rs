@@ -30,13 +30,13 @@ pub(crate) struct Instances {
 
 /// The state of one client, which is identified by its client instance id.
 struct Instance {
-    wanted: ClientSubscription,
-    /// Version of the subscriptions that `wanted` was computed from.
+    subscription: ClientSubscription,
+    /// Version of the subscriptions that `subscription` was computed from.
     version: u64,
     /// Time of the last accepted GetTelemetrySubscriptions.
-    asked: Option<Millis>,
+    last_subscribe: Option<Millis>,
     /// Time of the last accepted PushTelemetry.
-    pushed: Option<Millis>,
+    last_push: Option<Millis>,
     terminating: bool,
     last_error: ErrorCode,
     expires: Millis,
@@ -68,12 +68,12 @@ impl Instances {
         let must_ask = [ErrorCode::UNKNOWN_SUBSCRIPTION_ID, ErrorCode::UNSUPPORTED_COMPRESSION_TYPE]
             .contains(&instance.last_error);
         if instance.interval_is_over(now) {
-            instance.asked = Some(now);
+            instance.last_subscribe = Some(now);
         } else if !must_ask {
             return Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
         }
         instance.last_error = ErrorCode::NONE;
-        Ok((id, instance.wanted.clone()))
+        Ok((id, instance.subscription.clone()))
     }
 
     /// Checks a push. Returns the client's push interval in milliseconds.
@@ -93,13 +93,13 @@ impl Instances {
         let checked = instance.check(push, max_bytes, now);
         instance.terminating = push.terminating;
         instance.last_error = checked.err().unwrap_or(ErrorCode::NONE);
-        let interval_ms = instance.wanted.interval_ms;
+        let interval_ms = instance.subscription.interval_ms;
         self.unknown_subscriptions += u64::from(checked == Err(ErrorCode::UNKNOWN_SUBSCRIPTION_ID));
         checked.map(|()| interval_ms)
     }
 
     /// Records the error of a push that passed the checks.
-    pub(crate) fn failed(&mut self, id: Uuid, error: ErrorCode) {
+    pub(crate) fn record_error(&mut self, id: Uuid, error: ErrorCode) {
         if let Some(instance) = self.clients.get_mut(id) {
             instance.last_error = error;
         }
@@ -122,22 +122,22 @@ impl Instances {
         configs: &Arc<Configs>,
         now: Millis,
     ) -> &mut Instance {
-        let version = self.subscriptions.follow(configs);
-        let known = self.clients.remove(id);
+        let version = self.subscriptions.refresh(configs);
+        let existing = self.clients.remove(id);
         if self.clients.len() >= MAX_INSTANCES {
             self.clients.remove_oldest();
         }
-        let known = known.filter(|known| known.version == version && now <= known.expires);
-        let mut instance = known.unwrap_or_else(|| Instance {
-            wanted: self.subscriptions.wanted(id, client),
+        let existing = existing.filter(|existing| existing.version == version && now <= existing.expires);
+        let mut instance = existing.unwrap_or_else(|| Instance {
+            subscription: self.subscriptions.for_client(id, client),
             version,
-            asked: None,
-            pushed: None,
+            last_subscribe: None,
+            last_push: None,
             terminating: false,
             last_error: ErrorCode::NONE,
             expires: now,
         });
-        instance.expires = now.plus(EXPIRY_MS.max(3 * i64::from(instance.wanted.interval_ms)));
+        instance.expires = now.plus(EXPIRY_MS.max(3 * i64::from(instance.subscription.interval_ms)));
         self.clients.insert(id, instance)
     }
 
@@ -156,8 +156,8 @@ impl Instances {
 
 impl Instance {
     fn interval_is_over(&self, now: Millis) -> bool {
-        let last = self.asked.max(self.pushed);
-        last.is_none_or(|last| now.since(last) >= i64::from(self.wanted.interval_ms))
+        let last = self.last_subscribe.max(self.last_push);
+        last.is_none_or(|last| now.since(last) >= i64::from(self.subscription.interval_ms))
     }
 
     /// Validates a push, and records its time if it is on schedule. A terminating push is never throttled.
@@ -166,12 +166,12 @@ impl Instance {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         // The first push may come at any time after the subscription, because clients choose a random delay.
-        if self.asked > self.pushed || self.interval_is_over(now) {
-            self.pushed = Some(now);
+        if self.last_subscribe > self.last_push || self.interval_is_over(now) {
+            self.last_push = Some(now);
         } else if !push.terminating {
             return Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
         }
-        if push.subscription_id != self.wanted.id {
+        if push.subscription_id != self.subscription.id {
             return Err(ErrorCode::UNKNOWN_SUBSCRIPTION_ID);
         }
         if codec(push.compression).is_none() {

@@ -116,7 +116,7 @@ impl Telemetry {
         }
         let kept = self.keep(instance, client, push, interval_ms, now);
         if let Err(error) = kept {
-            self.instances.lock().failed(instance, error);
+            self.instances.lock().record_error(instance, error);
         }
         kept
     }

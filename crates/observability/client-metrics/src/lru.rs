@@ -33,17 +33,17 @@ impl<T> LruMap<T> {
 
     /// Removes a client and returns its value.
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<T> {
-        let (place, value) = self.by_id.remove(&id)?;
-        self.order.remove(&place);
+        let (sequence, value) = self.by_id.remove(&id)?;
+        self.order.remove(&sequence);
         Some(value)
     }
 
     /// Adds a client as the most recently active one. The client must not be present yet.
     pub(crate) fn insert(&mut self, id: Uuid, value: T) -> &mut T {
-        let place = self.next;
+        let sequence = self.next;
         self.next += 1;
-        self.order.insert(place, id);
-        &mut self.by_id.entry(id).insert_entry((place, value)).into_mut().1
+        self.order.insert(sequence, id);
+        &mut self.by_id.entry(id).insert_entry((sequence, value)).into_mut().1
     }
 
     /// Removes the least recently active client.
@@ -55,7 +55,7 @@ impl<T> LruMap<T> {
     /// Removes the clients for which `keep` returns false.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
         let order = &mut self.order;
-        self.by_id.retain(|_, (place, value)| keep(value) || order.remove(place).is_none());
+        self.by_id.retain(|_, (sequence, value)| keep(value) || order.remove(sequence).is_none());
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &T> {

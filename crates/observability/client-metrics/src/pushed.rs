@@ -50,7 +50,7 @@ pub struct ClientMetrics {
     /// Labels of each sample: the client's instance id and its client id.
     pub labels: Labels,
     /// Further attributes of the client, such as its software, address, group and rack.
-    pub about: Labels,
+    pub attributes: Labels,
     /// Metrics by their names in Prometheus.
     pub metrics: BTreeMap<String, Metric>,
     /// Number of pushes.
@@ -89,10 +89,10 @@ impl MetricsStore {
         expires: Millis,
         now: Millis,
     ) {
-        let known = self.clients.remove(id);
-        self.bytes -= known.as_ref().map_or(0, |known| known.bytes);
-        let known = known.filter(|known| now <= known.expires);
-        let mut metrics = known.map(Arc::unwrap_or_clone).unwrap_or_default();
+        let existing = self.clients.remove(id);
+        self.bytes -= existing.as_ref().map_or(0, |existing| existing.bytes);
+        let existing = existing.filter(|existing| now <= existing.expires);
+        let mut metrics = existing.map(Arc::unwrap_or_clone).unwrap_or_default();
         metrics.expires = expires;
         metrics.update(id, client, data);
         self.bytes += metrics.bytes;
@@ -135,8 +135,8 @@ impl ClientMetrics {
         }
         let resources = data.resource_metrics.iter().filter_map(|one| one.resource.as_ref());
         let attributes = resources.flat_map(|resource| &resource.attributes);
-        self.about = about(client, attributes.take(MAX_ATTRIBUTES).cloned().collect());
-        self.bytes = OVERHEAD + self.labels.text_len() + self.about.text_len() + self.metrics_bytes();
+        self.attributes = about(client, attributes.take(MAX_ATTRIBUTES).cloned().collect());
+        self.bytes = OVERHEAD + self.labels.text_len() + self.attributes.text_len() + self.metrics_bytes();
         let scopes = data.resource_metrics.into_iter().flat_map(|resource| resource.scope_metrics);
         let metrics = scopes.flat_map(|scope| scope.metrics);
         for metric in metrics.filter(|metric| metric.name.len() <= MAX_NAME) {
@@ -197,11 +197,11 @@ impl ClientMetrics {
 /// Returns the attributes of a client as labels. Those that the broker knows override the ones that the
 /// client has sent.
 fn about(client: &Client<'_>, mut attributes: Vec<KeyValue>) -> Labels {
-    let known = [
+    let from_broker = [
         ("client_software_name", client.software.0),
         ("client_software_version", client.software.1),
         ("client_source_address", client.address),
     ];
-    attributes.extend(known.map(|(name, value)| KeyValue::new(name, value)));
+    attributes.extend(from_broker.map(|(name, value)| KeyValue::new(name, value)));
     names::labels(&attributes)
 }

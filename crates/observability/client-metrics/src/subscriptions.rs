@@ -51,7 +51,7 @@ pub(crate) struct Subscriptions {
 impl Subscriptions {
     /// Updates the subscriptions if the configuration has changed. Returns their version, which grows with
     /// each change.
-    pub(crate) fn follow(&mut self, configs: &Arc<Configs>) -> u64 {
+    pub(crate) fn refresh(&mut self, configs: &Arc<Configs>) -> u64 {
         if Arc::ptr_eq(&self.seen, configs) {
             return self.version;
         }
@@ -73,7 +73,7 @@ impl Subscriptions {
     }
 
     /// Returns the metrics that a client must push.
-    pub(crate) fn wanted(&self, instance: Uuid, client: &Client<'_>) -> ClientSubscription {
+    pub(crate) fn for_client(&self, instance: Uuid, client: &Client<'_>) -> ClientSubscription {
         let instance_id = show_id(instance);
         let port = client.port.to_string();
         let value = |property| match property {
@@ -84,14 +84,14 @@ impl Subscriptions {
             ClientProperty::SourceAddress => Some(client.address),
             ClientProperty::SourcePort => Some(port.as_str()),
         };
-        let own = self.valid.iter().filter(|(subscription, _)| {
+        let matching = self.valid.iter().filter(|(subscription, _)| {
             let mut conditions = subscription.conditions.iter();
             conditions
                 .all(|condition| value(condition.property).is_some_and(|value| condition.matches(value)))
         });
         let mut metrics = Vec::<Arc<str>>::new();
         let mut interval_ms = DEFAULT_INTERVAL_MS;
-        for (subscription, names) in own {
+        for (subscription, names) in matching {
             interval_ms = interval_ms.min(subscription.interval_ms);
             for name in names {
                 if !metrics.contains(name) {
@@ -121,14 +121,14 @@ fn subscription_id(metrics: &[Arc<str>], interval_ms: i32, instance: Uuid) -> i3
 /// id depends on this order.
 fn sort_as_java(texts: &mut [Arc<str>]) {
     // The hash table has at least 16 buckets, and doubles when it is more than three quarters full.
-    let mut places = 16;
-    while texts.len() * 4 > places * 3 {
-        places *= 2;
+    let mut buckets = 16;
+    while texts.len() * 4 > buckets * 3 {
+        buckets *= 2;
     }
     texts.sort_by_key(|text| {
         let hash =
             text.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-        (hash ^ (hash >> 16)) as usize & (places - 1)
+        (hash ^ (hash >> 16)) as usize & (buckets - 1)
     });
 }
 

@@ -171,7 +171,7 @@ fn adds_up_changes_and_replaces_values() {
         ("group_id", "g"),
     ];
     let about = about.into_iter().fold(Labels::default(), |all, (name, value)| all.with(name, value));
-    assert_eq!(clients[0].about, about);
+    assert_eq!(clients[0].attributes, about);
     assert!(setting.samples(1_200_001).is_empty(), "the metrics have expired");
 }
 

@@ -63,64 +63,65 @@ impl BrokerState {
 
 /// Returns the findings on the quorum, brokers, disks and network, and on what the user may not see of them.
 pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
-    let mut found = of_quorum(&snapshot.controllers);
+    let mut findings = of_quorum(&snapshot.controllers);
     let mut ids: Vec<_> = snapshot.brokers.iter().map(|broker| broker.id).collect();
     // A broker that is not registered can still have replicas.
-    ids.extend(snapshot.layout.iter().flat_map(|layout| &layout.replica_counts).map(|share| share.0));
+    ids.extend(snapshot.layout.iter().flat_map(|layout| &layout.replica_counts).map(|counts| counts.0));
     ids.sort_unstable();
     ids.dedup();
-    found.extend(ids.into_iter().filter_map(|id| of_broker(snapshot, id)));
+    findings.extend(ids.into_iter().filter_map(|id| of_broker(snapshot, id)));
     for (id, report) in &snapshot.reports {
         let is_cordoned = BrokerState::of(snapshot, *id) == BrokerState::Cordoned;
         let disks = report.disks.iter().filter_map(|disk| disk_finding(*id, disk));
-        found.extend(disks.filter(|finding| finding.is_problem() || !is_cordoned));
+        findings.extend(disks.filter(|finding| finding.is_problem() || !is_cordoned));
     }
     // Skip network failures that a node being down could explain, because such a node already has a finding.
-    let problems = network::findings(&snapshot.network).into_iter().filter(|problem| !problem.may_be_down);
-    found.extend(
+    let problems =
+        network::find_problems(&snapshot.network).into_iter().filter(|problem| !problem.may_be_down);
+    findings.extend(
         problems.map(|problem| Finding::new(Warning, "network", problem.evidence).remedy(problem.remedy)),
     );
     let lacks_disks = snapshot.reports.values().any(|report| report.denied & section::DISKS != 0);
     if lacks_disks || matches!(snapshot.controllers, QuorumState::Denied) {
-        found.push(hidden("the disks and the quorum", "the cluster"));
+        findings.push(hidden("the disks and the quorum", "the cluster"));
     }
     if snapshot.layout.as_ref().is_some_and(|layout| layout.hides_topics) {
-        found.push(hidden("some topics", "all topics, and DescribeConfigs"));
+        findings.push(hidden("some topics", "all topics, and DescribeConfigs"));
     }
-    found
+    findings
 }
 
-/// Returns the finding that the user may not see `parts`, for lack of the permission Describe on `resource`.
-pub(crate) fn hidden(parts: &str, resource: &str) -> Finding {
-    Finding::new(Unknown, "no permission", format!("You may not see {parts}, so their state is unknown."))
+/// Returns the finding that the user may not see `what`, for lack of the permission Describe on `resource`.
+pub(crate) fn hidden(what: &str, resource: &str) -> Finding {
+    Finding::new(Unknown, "no permission", format!("You may not see {what}, so their state is unknown."))
         .remedy(&format!("That needs the permission Describe on {resource}."))
 }
 
 /// Returns the reasons why the list of groups may be incomplete, apart from brokers that are down.
 pub(crate) fn missing_groups(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     let missing = |evidence: String| Finding::new(Unknown, "groups unknown", evidence);
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for (id, _) in snapshot.reports.iter().filter(|(_, report)| report.lacks_groups) {
         let slow = missing(format!("Some groups of broker {id} do not answer, so groups may be missing."));
-        found.push(slow.remedy(
+        findings.push(slow.remedy(
             "The broker is loading them, or waits for a disk or for a replica of __consumer_offsets.",
         ));
     }
     if snapshot.reports.values().any(|report| report.lacks_coordinator) {
         let lost =
             missing("A partition of __consumer_offsets has no leader, so groups may be missing.".into());
-        found.push(
+        findings.push(
             lost.remedy("Its groups can neither join nor commit. Start a broker with an in-sync replica."),
         );
     }
     for broker in snapshot.brokers.iter().filter(|broker| broker.is_kafka_only) {
         let foreign = missing(format!("Broker {} gives no report, so groups may be missing.", broker.id));
-        found.push(foreign.remedy("If it runs Apache Kafka, check them with kafka-consumer-groups."));
+        findings.push(foreign.remedy("If it runs Apache Kafka, check them with kafka-consumer-groups."));
     }
     if snapshot.reports.values().any(|report| report.hides_groups) {
-        found.push(hidden("some groups", "all groups"));
+        findings.push(hidden("some groups", "all groups"));
     }
-    found
+    findings
 }
 
 fn of_quorum(controllers: &QuorumState) -> Vec<Finding> {
@@ -144,33 +145,33 @@ fn of_quorum(controllers: &QuorumState) -> Vec<Finding> {
 /// replicas, and whether other brokers could take them.
 fn of_broker(snapshot: &ClusterSnapshot, id: NodeId) -> Option<Finding> {
     let state = BrokerState::of(snapshot, id);
-    let found =
+    let new_finding =
         |evidence: &str| Finding::new(state.severity(), state.name(), format!("Broker {id} {evidence}."));
     Some(match (state, snapshot.replicas_on(id)) {
         (BrokerState::Running, _) => return None,
         (BrokerState::Cordoned, Some(replicas @ 1..)) => {
-            let finding = found(&format!("is cordoned, and still has {}", count(replicas, "replica")));
+            let finding = new_finding(&format!("is cordoned, and still has {}", count(replicas, "replica")));
             match can_drain(snapshot, id) {
-                true => finding.remedy("A drain moves them away.").step(SuggestedAction::Drain(id)),
+                true => finding.remedy("A drain moves them away.").action(SuggestedAction::Drain(id)),
                 false => finding.remedy("Too few other brokers can take them. Add a broker before a drain."),
             }
         }
-        (BrokerState::Cordoned, _) => found("is cordoned, so it gets no new replicas")
+        (BrokerState::Cordoned, _) => new_finding("is cordoned, so it gets no new replicas")
             .remedy("To use it again, delete its setting cordoned.log.dirs."),
-        (BrokerState::Silent, _) => found("does not answer, but is not fenced")
+        (BrokerState::Silent, _) => new_finding("does not answer, but is not fenced")
             .remedy("It may have just stopped. Check its process, its load and its advertised address."),
-        (BrokerState::Fenced, _) => found("runs, but is fenced")
+        (BrokerState::Fenced, _) => new_finding("runs, but is fenced")
             .remedy("It is starting, or cannot reach the active controller. Check its log and its network."),
         (BrokerState::Down, Some(0)) => {
             Finding::new(Warning, "drained", format!("Broker {id} is down, and has no replicas."))
                 .remedy("Start it. If it is gone for good, unregister it.")
-                .step(SuggestedAction::Unregister(id))
+                .action(SuggestedAction::Unregister(id))
         }
-        (BrokerState::Down, _) if !can_drain(snapshot, id) => found("is down or isolated")
+        (BrokerState::Down, _) if !can_drain(snapshot, id) => new_finding("is down or isolated")
             .remedy("Check its process, its log and its network. If it is gone for good, replace it."),
-        (BrokerState::Down, _) => found("is down or isolated")
+        (BrokerState::Down, _) => new_finding("is down or isolated")
             .remedy("Check its process, its log and its network. If it is gone for good, drain it.")
-            .step(SuggestedAction::Drain(id)),
+            .action(SuggestedAction::Drain(id)),
     })
 }
 
@@ -183,24 +184,25 @@ fn can_drain(snapshot: &ClusterSnapshot, id: NodeId) -> bool {
 /// Returns the worst finding on a log directory of a broker.
 #[must_use]
 pub fn disk_finding(broker: NodeId, disk: &LogDirReport) -> Option<Finding> {
-    let found = |severity, kind| {
+    let new_finding = |severity, kind| {
         Finding::new(severity, kind, format!("Log directory {} of broker {broker}: {kind}.", disk.path))
     };
     Some(if disk.hangs {
-        found(Critical, "not answering").remedy("Check the disk. Its replicas recover when it responds.")
+        new_finding(Critical, "not answering")
+            .remedy("Check the disk. Its replicas recover when it responds.")
     } else if disk.is_offline {
-        found(Critical, "failed").remedy("Replace the disk, and restart the broker.")
+        new_finding(Critical, "failed").remedy("Replace the disk, and restart the broker.")
     } else if disk.is_full {
-        found(Critical, "full")
+        new_finding(Critical, "full")
             .remedy("Writes are refused. Lower the retention of large topics, or purge them.")
     } else if disk.corrupt_replicas > 0 {
-        found(Warning, "corrupt").remedy("The repair needs other replicas: start them. Check the disk.")
+        new_finding(Warning, "corrupt").remedy("The repair needs other replicas: start them. Check the disk.")
     } else if disk.used().is_some_and(|used| used >= NEARLY_FULL) {
-        found(Warning, "nearly full")
+        new_finding(Warning, "nearly full")
             .remedy("Free space, or balance the cluster.")
-            .step(SuggestedAction::Balance)
+            .action(SuggestedAction::Balance)
     } else if disk.is_cordoned {
-        found(Note, "cordoned").remedy("It gets no new replicas while cordoned.log.dirs names it.")
+        new_finding(Note, "cordoned").remedy("It gets no new replicas while cordoned.log.dirs names it.")
     } else {
         return None;
     })

@@ -56,20 +56,20 @@ pub struct Finding {
     /// The remedy, in complete sentences. Empty if there is nothing to do.
     pub remedy: String,
     /// The next step.
-    pub step: Option<SuggestedAction>,
+    pub action: Option<SuggestedAction>,
 }
 
 impl Finding {
     pub(crate) fn new(severity: Severity, kind: &'static str, evidence: impl Into<String>) -> Self {
-        Self { severity, kind, evidence: evidence.into(), remedy: String::new(), step: None }
+        Self { severity, kind, evidence: evidence.into(), remedy: String::new(), action: None }
     }
 
     pub(crate) fn remedy(self, remedy: &str) -> Self {
         Self { remedy: remedy.into(), ..self }
     }
 
-    pub(crate) fn step(self, step: SuggestedAction) -> Self {
-        Self { step: Some(step), ..self }
+    pub(crate) fn action(self, action: SuggestedAction) -> Self {
+        Self { action: Some(action), ..self }
     }
 
     /// True if a cluster with this finding is not healthy.

@@ -68,9 +68,9 @@ pub struct GroupIndex<'a> {
     snapshot: &'a ClusterSnapshot,
     listed: BTreeMap<&'a str, &'a GroupLag>,
     /// Share partitions by group, topic and index. The flag marks those that no leader has reported.
-    queues: HashMap<(&'a str, &'a str, i32), (&'a SharePartitionReport, bool)>,
+    share_partitions: HashMap<(&'a str, &'a str, i32), (&'a SharePartitionReport, bool)>,
     /// The groups that write dead letters to each topic.
-    writers: HashMap<&'a str, HashSet<&'a str>>,
+    dead_letter_writers: HashMap<&'a str, HashSet<&'a str>>,
 }
 
 impl<'a> GroupIndex<'a> {
@@ -79,12 +79,25 @@ impl<'a> GroupIndex<'a> {
     pub fn of(snapshot: &'a ClusterSnapshot) -> Self {
         let listed = snapshot.reports.values().flat_map(|report| &report.groups);
         let listed: BTreeMap<_, _> = listed.map(|group| (group.id.as_str(), group)).collect_tree();
-        let mut groups = Self { snapshot, listed, queues: HashMap::new(), writers: HashMap::new() };
-        let loaded = snapshot.reports.values().flat_map(|it| &it.queues).map(|queue| (queue, false));
-        for (queue, is_stored) in snapshot.stored_queues.iter().map(|queue| (queue, true)).chain(loaded) {
-            groups.queues.insert((&queue.group, &queue.topic, queue.partition), (queue, is_stored));
-            if let Some(topic) = &queue.dead_letter_topic {
-                groups.writers.entry(topic).or_default().insert(&queue.group);
+        let mut groups =
+            Self { snapshot, listed, share_partitions: HashMap::new(), dead_letter_writers: HashMap::new() };
+        let loaded = snapshot
+            .reports
+            .values()
+            .flat_map(|it| &it.queues)
+            .map(|share_partition| (share_partition, false));
+        for (share_partition, is_stored) in snapshot
+            .stored_share_partitions
+            .iter()
+            .map(|share_partition| (share_partition, true))
+            .chain(loaded)
+        {
+            groups.share_partitions.insert(
+                (&share_partition.group, &share_partition.topic, share_partition.partition),
+                (share_partition, is_stored),
+            );
+            if let Some(topic) = &share_partition.dead_letter_topic {
+                groups.dead_letter_writers.entry(topic).or_default().insert(&share_partition.group);
             }
         }
         groups
@@ -100,19 +113,31 @@ impl<'a> GroupIndex<'a> {
     #[must_use]
     pub fn positions(&self, group: &'a GroupLag) -> Vec<Position<'a>> {
         let mut positions = Vec::new();
-        for (topic, places) in &group.positions {
+        for (topic, group_positions) in &group.positions {
             let logs = self.snapshot.logs.get(topic);
-            let is_topic_read = places.iter().any(|place| place.is_assigned);
-            for mut place in places.iter().copied() {
-                let found = self.queues.get(&(group.id.as_str(), topic.as_str(), place.partition));
-                let (queue, is_stored) =
-                    found.map_or((None, false), |(queue, is_stored)| (Some(*queue), *is_stored));
-                if let Some(queue) = queue.filter(|queue| queue.load_error.is_none()) {
-                    place.offset = queue.start;
-                    place.motion = queue.motion;
+            let is_topic_read = group_positions.iter().any(|group_position| group_position.is_assigned);
+            for mut group_position in group_positions.iter().copied() {
+                let entry =
+                    self.share_partitions.get(&(group.id.as_str(), topic.as_str(), group_position.partition));
+                let (share_partition, is_stored) = entry
+                    .map_or((None, false), |(share_partition, is_stored)| {
+                        (Some(*share_partition), *is_stored)
+                    });
+                if let Some(share_partition) =
+                    share_partition.filter(|share_partition| share_partition.load_error.is_none())
+                {
+                    group_position.offset = share_partition.start;
+                    group_position.motion = share_partition.motion;
                 }
-                let log = logs.and_then(|logs| logs.get(&(place.partition, place.offset)));
-                positions.push(Position { topic, place, log, queue, is_topic_read, is_stored });
+                let log = logs.and_then(|logs| logs.get(&(group_position.partition, group_position.offset)));
+                positions.push(Position {
+                    topic,
+                    group_position,
+                    log,
+                    share_partition,
+                    is_topic_read,
+                    is_stored,
+                });
             }
         }
         positions
@@ -157,7 +182,7 @@ impl<'a> GroupIndex<'a> {
         let weight = |position: &Position<'_>| {
             (
                 !position.has_new_record(),
-                position.place.motion == OffsetMovement::Still,
+                position.group_position.motion == OffsetMovement::Still,
                 position.age().ms,
                 position.lag(),
             )
@@ -165,17 +190,18 @@ impl<'a> GroupIndex<'a> {
         let mut causes = BTreeMap::new();
         for position in positions {
             for cause in Cause::all(group, position) {
-                let (hit, worst) = causes.entry(cause).or_insert((0_usize, position));
-                *hit += 1;
+                let (affected, worst) = causes.entry(cause).or_insert((0_usize, position));
+                *affected += 1;
                 if weight(position) > weight(worst) {
                     *worst = position;
                 }
             }
         }
-        let finding = |(cause, (hit, worst)): (Cause, (usize, _))| {
+        let finding = |(cause, (affected, worst)): (Cause, (usize, _))| {
             let mut finding = messages::finding(cause, worst, group, self.snapshot);
-            if hit > 1 {
-                finding.evidence += &format!(" This also affects {}.", count(hit - 1, "other partition"));
+            if affected > 1 {
+                finding.evidence +=
+                    &format!(" This also affects {}.", count(affected - 1, "other partition"));
             }
             finding
         };
@@ -186,7 +212,8 @@ impl<'a> GroupIndex<'a> {
     fn is_shared(&self, topic: &str) -> bool {
         let mut of_others =
             self.snapshot.reports.values().flat_map(|report| &report.other_dead_letter_topics);
-        self.writers.get(topic).is_some_and(|writers| writers.len() > 1) || of_others.any(|it| it == topic)
+        self.dead_letter_writers.get(topic).is_some_and(|writers| writers.len() > 1)
+            || of_others.any(|it| it == topic)
     }
 
     /// Returns the share groups for which it is unknown whether any of the pending dead letters are their
@@ -196,19 +223,24 @@ impl<'a> GroupIndex<'a> {
         let unproven = |group: &'a GroupLag| {
             let positions = self.positions(group);
             let finding = self.dead_letters(group, &positions)?;
-            let topic = positions.iter().find_map(|position| position.queue?.dead_letter_topic.clone())?;
-            (finding.severity == Unknown && finding.step.is_some()).then(|| (group.id.clone(), topic))
+            let topic =
+                positions.iter().find_map(|position| position.share_partition?.dead_letter_topic.clone())?;
+            (finding.severity == Unknown && finding.action.is_some()).then(|| (group.id.clone(), topic))
         };
-        self.listed().filter(|group| group.is_queue()).filter_map(unproven).collect()
+        self.listed().filter(|group| group.is_share_group()).filter_map(unproven).collect()
     }
 
     /// Returns a finding if a share group has dead letters that were neither resent nor discarded, or if
     /// their number is unknown.
     fn dead_letters(&self, group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
-        if positions.iter().any(|it| it.queue.is_some_and(|queue| queue.hides_dead_letters)) {
+        if positions
+            .iter()
+            .any(|it| it.share_partition.is_some_and(|share_partition| share_partition.hides_dead_letters))
+        {
             return Some(cluster::hidden("the queue's dead letters", "their topic"));
         }
-        let topic = positions.iter().find_map(|position| position.queue?.dead_letter_topic.as_deref())?;
+        let topic =
+            positions.iter().find_map(|position| position.share_partition?.dead_letter_topic.as_deref())?;
         let Some(&waiting) = self.snapshot.dead_letters.get(&group.id) else {
             let evidence = format!("The dead letters in {topic} could not be counted.");
             let remedy = format!(
@@ -220,7 +252,9 @@ impl<'a> GroupIndex<'a> {
         let letters = count(waiting, "dead letter");
         let (severity, evidence) = if self.is_shared(topic) {
             // A count of 0 proves nothing, because a new leader has not counted the earlier dead letters.
-            let has_own = positions.iter().any(|it| it.queue.is_some_and(|queue| queue.dead_letters > 0));
+            let has_own = positions
+                .iter()
+                .any(|it| it.share_partition.is_some_and(|share_partition| share_partition.dead_letters > 0));
             let evidence = format!("The queue has up to {letters} in {topic}, which other queues use, too.");
             (if has_own { Warning } else { Unknown }, evidence)
         } else {
@@ -234,15 +268,16 @@ impl<'a> GroupIndex<'a> {
                 }
                 _ => "Fix their cause. Then send them again, or discard them.",
             })
-            .step(SuggestedAction::Resend(group.id.clone()));
+            .action(SuggestedAction::Resend(group.id.clone()));
         (waiting > 0).then_some(finding)
     }
 }
 
 /// Returns the findings that concern no single partition.
 fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> {
-    let is_idle =
-        group.members > 0 && group.has_assignment() && !positions.iter().any(|it| it.place.is_assigned);
+    let is_idle = group.members > 0
+        && group.has_assignment()
+        && !positions.iter().any(|it| it.group_position.is_assigned);
     let is_in_time = positions.iter().all(|it| it.age().is_young() || it.has_new_record());
     let state = match group.state.as_str() {
         "NotReady" => Some(
@@ -281,16 +316,18 @@ fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> 
 
 /// Finds a lag that keeps growing.
 fn growth(group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
-    let grows = group.grows || positions.iter().any(|it| it.queue.is_some_and(|queue| queue.grows));
+    let grows = group.grows
+        || positions.iter().any(|it| it.share_partition.is_some_and(|share_partition| share_partition.grows));
     // Rising traffic also raises the lag of a group that keeps up.
     let is_read = |it: &&Position<'_>| it.is_topic_read || !group.has_assignment();
     if !grows || group.members == 0 || positions.iter().filter(is_read).all(|it| it.age().is_young()) {
         return None;
     }
     let evidence = format!("The lag has kept growing for minutes, with {}.", count(group.members, "member"));
-    let partitions = group.positions.iter().map(|(_, places)| places.len()).max().unwrap_or(0);
+    let partitions =
+        group.positions.iter().map(|(_, group_positions)| group_positions.len()).max().unwrap_or(0);
     Some(Finding::new(Warning, "falling behind", evidence).remedy(
-        if group.is_queue() || group.members < partitions {
+        if group.is_share_group() || group.members < partitions {
             "Check the members and their quotas. If they work, more members can share the load."
         } else {
             "Check the members and their quotas. More members would need more partitions."

@@ -40,8 +40,8 @@ impl Diagnosis {
     #[must_use]
     pub fn of(snapshot: &ClusterSnapshot) -> Self {
         let mut cluster = Self::of_service(snapshot).cluster;
-        let Self { cluster: gaps, groups } = Self::of_groups(snapshot);
-        cluster.extend(partitions::racks(snapshot).into_iter().chain(gaps));
+        let Self { cluster: missing_groups, groups } = Self::of_groups(snapshot);
+        cluster.extend(partitions::racks(snapshot).into_iter().chain(missing_groups));
         cluster.shared_sort_by_key(|finding| finding.severity);
         Self { cluster, groups }
     }

@@ -71,40 +71,42 @@ pub fn is_left_unread(points: &[(u32, f32)]) -> bool {
 
 impl OffsetTracker {
     /// Records a sample of an offset.
-    pub fn note(&mut self, key: Key<'_>, offset: i64, has_lag: bool, now: Duration) {
+    pub fn record(&mut self, key: Key<'_>, offset: i64, has_lag: bool, now: Duration) {
         let key = hash(key);
         if self.0.len() >= MAX_WATCHED && !self.0.contains_key(&key) {
             return;
         }
         let now = now.as_secs() as u32;
-        let seen = self.0.entry(key).or_insert(TrackedOffset {
+        let tracked = self.0.entry(key).or_insert(TrackedOffset {
             offset,
             moved: None,
             waits_since: now,
             sampled: now,
         });
-        if seen.offset != offset {
-            seen.moved = Some(now);
+        if tracked.offset != offset {
+            tracked.moved = Some(now);
         }
-        if seen.offset != offset || !has_lag {
-            seen.waits_since = now;
+        if tracked.offset != offset || !has_lag {
+            tracked.waits_since = now;
         }
-        seen.offset = offset;
-        seen.sampled = now;
+        tracked.offset = offset;
+        tracked.sampled = now;
     }
 
     /// Forgets the offsets without a recent sample.
     pub fn expire(&mut self, now: Duration) {
-        self.0.retain(|_, seen| is_recent(seen.sampled, now));
+        self.0.retain(|_, tracked| is_recent(tracked.sampled, now));
     }
 
     /// Returns the motion of an offset whose current value is `offset`.
     #[must_use]
-    pub fn of(&self, key: Key<'_>, offset: i64, now: Duration) -> OffsetMovement {
+    pub fn movement(&self, key: Key<'_>, offset: i64, now: Duration) -> OffsetMovement {
         match self.0.get(&hash(key)) {
-            Some(seen) if seen.offset != offset => OffsetMovement::Moves,
-            Some(seen) if seen.moved.is_some_and(|moved| is_recent(moved, now)) => OffsetMovement::Moves,
-            Some(seen) if !is_recent(seen.waits_since, now) => OffsetMovement::Still,
+            Some(tracked) if tracked.offset != offset => OffsetMovement::Moves,
+            Some(tracked) if tracked.moved.is_some_and(|moved| is_recent(moved, now)) => {
+                OffsetMovement::Moves
+            }
+            Some(tracked) if !is_recent(tracked.waits_since, now) => OffsetMovement::Still,
             _ => OffsetMovement::Unknown,
         }
     }

@@ -78,9 +78,9 @@ pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     let throttle = (layout.has_throttle && moving.is_none()).then(|| {
         Finding::new(Note, "throttle left", "No reassignment runs, but a throttle of the balancer is set.")
             .remedy("If it stays, balance the cluster. That removes it.")
-            .step(SuggestedAction::Balance)
+            .action(SuggestedAction::Balance)
     });
-    let found = [
+    let findings = [
         offline.map(|mut it| {
             it.evidence.extend(leaderless(snapshot));
             it.remedy(&format!(
@@ -94,7 +94,7 @@ pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
         moving.map(|it| it.remedy("A move ends when its new replicas have caught up.")),
         throttle,
     ];
-    found.into_iter().flatten().collect()
+    findings.into_iter().flatten().collect()
 }
 
 /// Describes the available logs of the first few partitions without a leader, to show which records an
@@ -105,7 +105,7 @@ fn leaderless(snapshot: &ClusterSnapshot) -> impl Iterator<Item = String> {
         report
             .leaderless
             .iter()
-            .for_each(|wait| by_partition.entry(wait.rank()).or_default().push((broker, wait)));
+            .for_each(|replica| by_partition.entry(replica.rank()).or_default().push((broker, replica)));
     }
     by_partition.into_iter().take(MAX_LEADERLESS_REPLICAS).map(|((_, topic, index), replicas)| {
         let logs = Vec::from_iter(
@@ -132,7 +132,7 @@ pub(crate) fn racks(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     let weak = all_with(snapshot, PartitionCondition::NeedsRack, severity, "needs a rack", state);
     let without = snapshot.brokers.iter().filter(|broker| broker.rack.is_none() && !broker.is_fenced);
     let without = Vec::from_iter(without.map(|broker| broker.id.to_string())).join(", ");
-    let found = [
+    let findings = [
         (racks.len() > 1 && !without.is_empty()).then(|| {
             Finding::new(
                 Warning,
@@ -143,13 +143,13 @@ pub(crate) fn racks(snapshot: &ClusterSnapshot) -> Vec<Finding> {
         }),
         lost.map(|it| {
             it.remedy("Balance the cluster, with a usable broker in each rack.")
-                .step(SuggestedAction::Balance)
+                .action(SuggestedAction::Balance)
         }),
         weak.map(|it| {
             it.remedy("They need three racks, and more replicas than that minimum. Then balance the cluster.")
         }),
     ];
-    found.into_iter().flatten().collect()
+    findings.into_iter().flatten().collect()
 }
 
 /// Returns a finding that counts and names the partitions with a condition. Partitions of user topics come
@@ -161,8 +161,8 @@ fn all_with(
     kind: &'static str,
     state: &str,
 ) -> Option<Finding> {
-    let hit = snapshot.layout.as_ref()?.states.iter().filter(|topic| !topic.with(condition).is_empty());
-    let (internal, own): (Vec<_>, Vec<_>) = hit.partition(|topic| is_protected_topic(&topic.name));
+    let affected = snapshot.layout.as_ref()?.states.iter().filter(|topic| !topic.with(condition).is_empty());
+    let (internal, own): (Vec<_>, Vec<_>) = affected.partition(|topic| is_protected_topic(&topic.name));
     let first = own.first().or(internal.first())?;
     let mut names = FirstFew::new(50);
     for topic in own.iter().chain(&internal) {
@@ -176,5 +176,5 @@ fn all_with(
         [own, internal] => format!("{} (and {} internal)", count(own, "partition"), number(internal)),
     };
     let evidence = format!("{counted} {state}: {names}.");
-    Some(Finding::new(severity, kind, evidence).step(SuggestedAction::Topic(first.name.clone())))
+    Some(Finding::new(severity, kind, evidence).action(SuggestedAction::Topic(first.name.clone())))
 }

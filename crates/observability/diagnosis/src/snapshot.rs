@@ -24,7 +24,7 @@ pub struct ClusterSnapshot {
     /// partition and offset.
     pub logs: HashMap<String, HashMap<(i32, i64), ProbeResult>>,
     /// Share partitions that no leader has loaded. They have only their stored start and lag.
-    pub stored_queues: Vec<SharePartitionReport>,
+    pub stored_share_partitions: Vec<SharePartitionReport>,
     /// Transactional ids by producer id.
     pub transactions: HashMap<i64, String>,
     /// For each share group, the number of records in its dead letter topic that it has neither resent nor
@@ -71,6 +71,6 @@ impl ClusterSnapshot {
     #[must_use]
     pub fn replicas_on(&self, id: NodeId) -> Option<usize> {
         let layout = self.layout.as_ref().filter(|layout| !layout.hides_replica_counts)?;
-        Some(layout.replica_counts.iter().find(|share| share.0 == id).map_or(0, |share| share.1))
+        Some(layout.replica_counts.iter().find(|counts| counts.0 == id).map_or(0, |counts| counts.1))
     }
 }

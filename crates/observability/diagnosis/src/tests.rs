@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_balancer_core::Quorum;
 use ottla_report::{
-    GroupLag, QueueLimit, Report, SharePartitionReport, TopicState,
+    GroupLag, Report, SharePartitionLimit, SharePartitionReport, TopicState,
     progress::{GroupPosition, NextRecord, OffsetMovement, ProbeResult},
     section,
 };
@@ -86,11 +86,11 @@ fn weighs_age_and_motion_when_a_record_waits() {
 #[test]
 fn blames_a_limit_only_when_the_queue_stands() {
     for (limit, held, motion, expected) in [
-        (QueueLimit::Locks, 4, OffsetMovement::Moves, "backlog"),
-        (QueueLimit::Locks, 4, OffsetMovement::Still, "queue full"),
-        (QueueLimit::Waiting, 1, OffsetMovement::Moves, "backlog"),
-        (QueueLimit::Waiting, 0, OffsetMovement::Moves, "queue full"),
-        (QueueLimit::Memory, 0, OffsetMovement::Moves, "queue full"),
+        (SharePartitionLimit::Locks, 4, OffsetMovement::Moves, "backlog"),
+        (SharePartitionLimit::Locks, 4, OffsetMovement::Still, "queue full"),
+        (SharePartitionLimit::Waiting, 1, OffsetMovement::Moves, "backlog"),
+        (SharePartitionLimit::Waiting, 0, OffsetMovement::Moves, "queue full"),
+        (SharePartitionLimit::Memory, 0, OffsetMovement::Moves, "queue full"),
     ] {
         let mut snapshot = snapshot(aged(LAG_THRESHOLD_MS), OffsetMovement::Unknown);
         let queue = SharePartitionReport {
@@ -152,7 +152,7 @@ fn blames_no_transaction_when_the_offset_moves() {
 #[test]
 fn knows_no_queue_when_only_its_stored_state_answers() {
     let mut snapshot = snapshot(NextRecord::Nothing, OffsetMovement::Moves);
-    snapshot.stored_queues.push(SharePartitionReport {
+    snapshot.stored_share_partitions.push(SharePartitionReport {
         group: "g".into(),
         topic: "t".into(),
         start: 5,
@@ -165,9 +165,9 @@ fn knows_no_queue_when_only_its_stored_state_answers() {
 fn offers_no_removal_when_replicas_are_hidden() {
     let mut snapshot = snapshot(NextRecord::Nothing, OffsetMovement::Moves);
     snapshot.brokers.push(Broker { id: 2, is_fenced: true, ..Broker::default() });
-    assert_eq!(Diagnosis::of(&snapshot).cluster[0].step, Some(SuggestedAction::Unregister(2)));
+    assert_eq!(Diagnosis::of(&snapshot).cluster[0].action, Some(SuggestedAction::Unregister(2)));
     snapshot.layout = Some(Report { hides_replica_counts: true, ..Report::default() });
-    assert_eq!(Diagnosis::of(&snapshot).cluster[0].step, Some(SuggestedAction::Drain(2)));
+    assert_eq!(Diagnosis::of(&snapshot).cluster[0].action, Some(SuggestedAction::Drain(2)));
 }
 
 #[test]
@@ -184,13 +184,13 @@ fn calls_an_offset_still_only_when_it_had_lag_all_along() {
         (750, 2, true, OffsetMovement::Still),
     ] {
         let now = Duration::from_secs(seconds);
-        motions.note(key, offset, has_lag, now);
-        assert_eq!(motions.of(key, offset, now), expected, "at {seconds} s");
+        motions.record(key, offset, has_lag, now);
+        assert_eq!(motions.movement(key, offset, now), expected, "at {seconds} s");
     }
     let later = Duration::from_secs(900);
-    assert_eq!(motions.of(key, 3, later), OffsetMovement::Moves);
+    assert_eq!(motions.movement(key, 3, later), OffsetMovement::Moves);
     motions.expire(later);
-    assert_eq!(motions.of(key, 2, later), OffsetMovement::Unknown);
+    assert_eq!(motions.movement(key, 2, later), OffsetMovement::Unknown);
 }
 
 #[test]
@@ -201,6 +201,6 @@ fn offers_a_drain_only_when_enough_brokers_remain() {
         let states = vec![TopicState { replicas, ..TopicState::default() }];
         snapshot.layout = Some(Report { states, replica_counts: vec![(2, 1, 0)], ..Report::default() });
         let finding = Diagnosis::of(&snapshot).cluster.remove(0);
-        assert_eq!((finding.remedy.contains("drain"), finding.step), (step.is_some(), step));
+        assert_eq!((finding.remedy.contains("drain"), finding.action), (step.is_some(), step));
     }
 }

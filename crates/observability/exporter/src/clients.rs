@@ -12,7 +12,7 @@ use ottla_metrics::{Labels, MetricsWriter};
 pub(crate) fn write(mut text: MetricsWriter, clients: &[Arc<ClientMetrics>]) {
     let mut about = text.gauge("kafka_client_info", "Software, address and other attributes of a client");
     for client in clients {
-        about.sample(&client.labels.and(&client.about), 1);
+        about.sample(&client.labels.and(&client.attributes), 1);
     }
     // The samples of one metric must be contiguous on the page, so they are first collected from all clients.
     let mut families = BTreeMap::<&str, Vec<(&Labels, &Metric)>>::new();

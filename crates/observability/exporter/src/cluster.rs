@@ -194,7 +194,7 @@ pub(crate) fn write_broker(
     text: &mut MetricsWriter,
     image: &Image,
     node: &crate::Node,
-    running: &BrokerLiveness,
+    liveness: &BrokerLiveness,
 ) {
     let crate::Node { id, clock, .. } = node;
     let position = image.position;
@@ -206,7 +206,7 @@ pub(crate) fn write_broker(
         text.gauge(&format!("kafka_server_brokermetadatametrics_last_applied_record_{name}"), help)
             .value(value);
     }
-    text.gauge("kafka_brokers", "Brokers of the cluster that run").value(running.brokers(image).len());
+    text.gauge("kafka_brokers", "Brokers of the cluster that run").value(liveness.brokers(image).len());
     let mut info = text.gauge("kafka_broker_info", "Address of this broker");
     if let Some(broker) = image.broker(*id)
         && let Some(endpoint) = broker.listeners.first()

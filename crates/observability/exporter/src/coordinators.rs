@@ -11,7 +11,7 @@ pub(crate) fn write(
     transactions: &Coordinators<Transactions>,
 ) {
     write_partitions(text, "group", groups);
-    let counts = groups.counts();
+    let counts = groups.metrics();
     for (name, help, counter) in [
         ("offset_commit", "Committed offsets", &counts.commits),
         ("offset_deletion", "Offsets that clients have deleted", &counts.deletions),
@@ -30,7 +30,7 @@ pub(crate) fn write(
 pub(crate) fn write_share(text: &mut MetricsWriter, states: &Coordinators<ShareStates>) {
     write_partitions(text, "share", states);
     write_times(text, "share", states.load_times());
-    let counts = states.counts();
+    let counts = states.metrics();
     text.counter("kafka_server_share_coordinator_metrics_write_total", "Writes of share state")
         .value(counts.writes.get());
     for (kind, value) in ["avg", "max"].into_iter().zip(counts.write_times.average_and_maximum()) {

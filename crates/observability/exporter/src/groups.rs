@@ -88,12 +88,13 @@ struct Topic {
 }
 
 /// Extracts the offsets from a coordinator's response. `None` if the coordinator is not available.
-fn topics(answer: OffsetFetchResult) -> Option<Vec<Topic>> {
+fn topics(response: OffsetFetchResult) -> Option<Vec<Topic>> {
     let topic = |topic: &FetchedTopic| Topic {
         name: topic.name.clone(),
         offsets: topic.partitions.iter().map(|one| (one.partition, one.offset)).collect(),
     };
-    (answer.error != ErrorCode::COORDINATOR_NOT_AVAILABLE).then(|| answer.topics.iter().map(topic).collect())
+    (response.error != ErrorCode::COORDINATOR_NOT_AVAILABLE)
+        .then(|| response.topics.iter().map(topic).collect())
 }
 
 impl Group {
@@ -119,15 +120,15 @@ pub(crate) struct GroupCache(Mutex<HashMap<i32, Shard>>);
 impl GroupCache {
     /// Describes all groups or `only` one, sorted by id. A slow coordinator does not affect the others.
     pub(crate) async fn describe(&self, broker: &Broker, only: Option<&str>) -> Groups {
-        let mut asked = Vec::new();
+        let mut pending = Vec::new();
         for (partition, listing) in broker.groups.submit_by_partition(&ListGroups::default()) {
-            let answer = describe_shard(listing, only, |group, fetch| broker.groups.submit(group, fetch));
-            asked.push(async move { (partition, answer.await) });
+            let response = describe_shard(listing, only, |group, fetch| broker.groups.submit(group, fetch));
+            pending.push(async move { (partition, response.await) });
         }
-        let answers = join_all(asked).await;
-        let is_complete = answers.iter().all(|(_, answer)| answer.is_some());
+        let responses = join_all(pending).await;
+        let is_complete = responses.iter().all(|(_, response)| response.is_some());
         let are_all = only.is_none() && is_complete;
-        let (groups, stale) = self.update(answers);
+        let (groups, stale) = self.update(responses);
         let partitions = block_in_place_if(offset_count(&groups) > MANY_OFFSETS, || partitions(&groups));
         let (ends, starts) = futures::join!(
             broker.leaders.ends(&broker.replicas, &partitions, are_all),
@@ -138,21 +139,21 @@ impl GroupCache {
 
     /// Caches the responses, and forgets the coordinators that have moved away. For a coordinator that has
     /// not responded, the previous groups are kept. Returns all groups, and the number of such stale ones.
-    fn update(&self, answers: Vec<(i32, Option<Shard>)>) -> (Vec<Arc<Group>>, usize) {
-        let mut known = self.0.lock();
-        let mut before = std::mem::take(&mut *known);
+    fn update(&self, responses: Vec<(i32, Option<Shard>)>) -> (Vec<Arc<Group>>, usize) {
+        let mut cache = self.0.lock();
+        let mut before = std::mem::take(&mut *cache);
         let mut groups = Vec::new();
         let mut stale = 0;
-        for (partition, answer) in answers {
-            let shard = answer.unwrap_or_else(|| {
+        for (partition, response) in responses {
+            let shard = response.unwrap_or_else(|| {
                 let kept = before.remove(&partition).unwrap_or_default();
                 stale += kept.len();
                 kept
             });
             groups.extend(shard.iter().cloned());
-            known.insert(partition, shard);
+            cache.insert(partition, shard);
         }
-        drop(known);
+        drop(cache);
         groups.sort_by(|one, other| one.listed.group_id.cmp(&other.listed.group_id));
         // After partitions are added to `__consumer_offsets`, a group can be in two shards, but the page must
         // list it only once.
@@ -171,7 +172,7 @@ async fn describe_shard(
     let listed = timeout(TIMEOUT, listing.outcome()).await.ok()?.ok()?;
     // Each response waits for all earlier records, so the requests are submitted together and share that
     // wait.
-    let mut asked = Vec::with_capacity(listed.len());
+    let mut pending = Vec::with_capacity(listed.len());
     for group in listed.into_iter().filter(|group| only.is_none_or(|id| *group.group_id == *id)) {
         let fetch = OffsetFetch {
             group_id: group.group_id.clone(),
@@ -187,15 +188,15 @@ async fn describe_shard(
                 PendingResponse::Later(Box::pin(async { outcome.await.map(topics) }))
             }
         };
-        asked.push((group, offsets));
+        pending.push((group, offsets));
     }
-    timeout(TIMEOUT, with_offsets(asked)).await.ok()?
+    timeout(TIMEOUT, with_offsets(pending)).await.ok()?
 }
 
 /// Waits for the offsets of groups. `None` if their coordinator is not available.
-async fn with_offsets(asked: Vec<(ListedGroup, PendingTopics)>) -> Option<Shard> {
-    let mut groups = Vec::with_capacity(asked.len());
-    for (listed, offsets) in asked {
+async fn with_offsets(pending: Vec<(ListedGroup, PendingTopics)>) -> Option<Shard> {
+    let mut groups = Vec::with_capacity(pending.len());
+    for (listed, offsets) in pending {
         // An error means that another broker coordinates the group now.
         if let Ok(topics) = offsets.outcome().await {
             groups.push(Arc::new(Group { listed, topics: topics? }));
@@ -281,13 +282,13 @@ impl Groups {
     /// Returns each partition with its committed offset, and its lag if that is known.
     fn offsets(&self, topic: &Topic, kind: Lag) -> impl Iterator<Item = (i32, i64, Option<i64>)> {
         topic.offsets.iter().filter(|(_, offset)| *offset >= 0).map(move |&(partition, offset)| {
-            let place = (TopicPartition::new(topic.name.clone(), partition), offset);
+            let committed = (TopicPartition::new(topic.name.clone(), partition), offset);
             let first = match kind {
                 Lag::Offsets => offset,
-                Lag::Waiting if self.finished.contains(&place) => Offset::MAX,
-                Lag::Waiting => self.starts.get(&place.0).map_or(offset, |start| offset.max(*start)),
+                Lag::Waiting if self.finished.contains(&committed) => Offset::MAX,
+                Lag::Waiting => self.starts.get(&committed.0).map_or(offset, |start| offset.max(*start)),
             };
-            (partition, offset, self.ends.get(&place.0).map(|end| end.saturating_sub(first).max(0)))
+            (partition, offset, self.ends.get(&committed.0).map(|end| end.saturating_sub(first).max(0)))
         })
     }
 
@@ -302,11 +303,11 @@ mod tests {
     use super::*;
 
     /// Returns an answer that comes `ms` from now.
-    fn after<A: Send + 'static>(ms: u64, answer: A) -> PendingResponse<A> {
+    fn after<A: Send + 'static>(ms: u64, response: A) -> PendingResponse<A> {
         let wait = tokio::time::sleep(Duration::from_millis(ms));
         PendingResponse::Later(Box::pin(async move {
             wait.await;
-            Ok(answer)
+            Ok(response)
         }))
     }
 

@@ -30,7 +30,7 @@ pub(crate) struct History {
     pub(crate) lags: HashMap<String, VecDeque<(u32, f32)>>,
     /// The times at which a part of a group's lag was unknown.
     pub(crate) gaps: HashMap<String, Vec<u32>>,
-    pub(crate) motions: OffsetTracker,
+    pub(crate) offset_tracker: OffsetTracker,
     is_started: bool,
 }
 
@@ -136,13 +136,13 @@ impl Exporter {
         let seconds = now.at.saturating_sub(before.at).as_secs_f32().max(0.001);
         let [bytes_in, bytes_out] =
             [0, 1].map(|at| now.bytes[at].saturating_sub(before.bytes[at]) as f32 / seconds);
-        let slowest = |at: usize, name, of: fn(&RequestLatencies) -> &Histogram| {
-            let place = QUANTILES.iter().position(|(name, _)| *name == "0.99")?;
-            let micros = of(self.node.metrics.requests.api(name).times()?).quantiles()?[place];
+        let p99_ms = |at: usize, name, of: fn(&RequestLatencies) -> &Histogram| {
+            let p99_index = QUANTILES.iter().position(|(name, _)| *name == "0.99")?;
+            let micros = of(self.node.metrics.requests.api(name).times()?).quantiles()?[p99_index];
             (now.requests[at] > before.requests[at]).then_some(micros as f32 / 1000.0)
         };
-        let produce_ms = slowest(0, "Produce", |it| &it.total);
-        let fetch_ms = slowest(1, "Fetch", |it| &it.local);
+        let produce_ms = p99_ms(0, "Produce", |it| &it.total);
+        let fetch_ms = p99_ms(1, "Fetch", |it| &it.local);
         LoadSample { time, bytes_in, bytes_out, produce_ms, fetch_ms, ..LoadSample::default() }
     }
 
@@ -150,11 +150,18 @@ impl Exporter {
     /// diagnosis can tell whether they move.
     fn record_offsets(&self, groups: &Groups, report: &Report) {
         let now = self.node.clock.monotonic();
-        let motions = &mut self.history.lock().motions;
-        motions.expire(now);
-        groups.record_offsets(motions, now);
-        for queue in report.queues.iter().filter(|queue| queue.load_error.is_none()) {
-            motions.note((&queue.group, &queue.topic, queue.partition), queue.start, queue.lag > 0, now);
+        let tracker = &mut self.history.lock().offset_tracker;
+        tracker.expire(now);
+        groups.record_offsets(tracker, now);
+        for share_partition in
+            report.queues.iter().filter(|share_partition| share_partition.load_error.is_none())
+        {
+            tracker.record(
+                (&share_partition.group, &share_partition.topic, share_partition.partition),
+                share_partition.start,
+                share_partition.lag > 0,
+                now,
+            );
         }
     }
 
@@ -162,18 +169,21 @@ impl Exporter {
     /// groups whose lag is partly unknown. Records in `sample` whether some groups are missing.
     async fn lags(&self, broker: &Broker, sample: &mut LoadSample) -> (HashMap<String, i64>, Vec<String>) {
         let mut report = Report::default();
-        let lacks_queues = broker.deliveries.may_lack_queues();
+        let lacks_share_partitions = broker.deliveries.may_lack_queues();
         let mut described = self.add_groups(&mut report, broker, None).await;
         described.skip_markers(broker).await;
         self.record_offsets(&described, &report);
         sample.lacks_groups = report.lacks_groups || has_offline_partition(&broker.replicas.image());
         let partial = described.with_unknown_lag();
         sample.lacks_groups |= !partial.is_empty();
-        sample.lacks_groups |= lacks_queues || report.queues.iter().any(|queue| queue.load_error.is_some());
+        sample.lacks_groups |= lacks_share_partitions
+            || report.queues.iter().any(|share_partition| share_partition.load_error.is_some());
         let groups = described.lags().into_iter().filter(|group| !group.topics.is_empty());
         let groups = groups.map(|group| (group.id, group.topics.iter().map(|(_, lag)| lag).sum()));
         let mut lags: HashMap<String, i64> = groups.collect();
-        report.queues.into_iter().for_each(|queue| *lags.entry(queue.group).or_default() += queue.lag);
+        report.queues.into_iter().for_each(|share_partition| {
+            *lags.entry(share_partition.group).or_default() += share_partition.lag
+        });
         (lags, partial)
     }
 }

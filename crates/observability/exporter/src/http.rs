@@ -62,15 +62,15 @@ async fn clients(State(exporter): State<Arc<Exporter>>) -> Response {
 
 /// Streams the chunks of a metrics page while it is being written.
 async fn scrape(exporter: &Exporter, page: impl Future<Output = mpsc::Receiver<String>>) -> Response {
-    let Ok(place) = exporter.scrapes.clone().try_acquire_owned() else {
+    let Ok(permit) = exporter.scrapes.clone().try_acquire_owned() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "Too many clients read metrics. Try again later.\n")
             .into_response();
     };
-    let mut parts = page.await;
+    let mut chunks = page.await;
     let body = stream::poll_fn(move |context| {
         // The body owns the permit, so that it is released only when the response ends.
-        let _held = &place;
-        parts.poll_recv(context).map(|part| part.map(Ok::<_, Infallible>))
+        let _held = &permit;
+        chunks.poll_recv(context).map(|chunk| chunk.map(Ok::<_, Infallible>))
     });
     ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], Body::from_stream(body)).into_response()
 }

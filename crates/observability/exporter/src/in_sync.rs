@@ -28,12 +28,12 @@ impl Exporter {
             return Vec::new();
         }
         // Scanning many partitions would block an async worker thread.
-        let looked = tokio::task::spawn_blocking(move || {
+        let check = tokio::task::spawn_blocking(move || {
             let waits = self.present_waits();
             *was_in_sync = waits.is_empty();
             waits
         });
-        looked.await.unwrap_or_else(|_| vec!["The node is shutting down.".to_owned()])
+        check.await.unwrap_or_else(|_| vec!["The node is shutting down.".to_owned()])
     }
 
     fn present_waits(&self) -> Vec<String> {

@@ -315,40 +315,41 @@ impl Exporter {
             broker.groups.load_times().rotate();
             broker.transactions.load_times().rotate();
             broker.share_states.load_times().rotate();
-            broker.share_states.counts().write_times.rotate();
+            broker.share_states.metrics().write_times.rotate();
         }
     }
 
     /// Starts to write the metrics page, and returns a channel that receives its chunks.
     async fn page(self: &Arc<Self>, detail: Detail) -> mpsc::Receiver<String> {
-        let place = self.writing.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let (groups, running) = match self.broker.get() {
+        let permit = self.writing.clone().acquire_owned().await.expect("the semaphore is never closed");
+        let (groups, liveness) = match self.broker.get() {
             Some(broker) => {
-                let (groups, running) = join(self.groups.describe(broker, None), self.running(broker)).await;
-                (Some(groups), running)
+                let (groups, liveness) =
+                    join(self.groups.describe(broker, None), self.broker_liveness(broker)).await;
+                (Some(groups), liveness)
             }
             None => (None, BrokerLiveness::default()),
         };
-        let queues = match self.broker.get() {
+        let share_partitions = match self.broker.get() {
             Some(broker) if detail >= Detail::Topic => {
                 shares::describe(&broker.deliveries).await.unwrap_or_default()
             }
             _ => Vec::new(),
         };
-        let (sender, parts) = mpsc::channel(1);
+        let (sender, chunks) = mpsc::channel(1);
         let exporter = self.clone();
         // Writing thousands of partitions takes milliseconds, which would block a worker thread.
         tokio::task::spawn_blocking(move || {
             // This fails if the client has closed its connection.
-            let text = MetricsWriter::new(move |part| sender.blocking_send(part).is_ok());
-            exporter.write(text, detail, groups.as_ref(), &queues, &running);
-            drop(place);
+            let text = MetricsWriter::new(move |chunk| sender.blocking_send(chunk).is_ok());
+            exporter.write(text, detail, groups.as_ref(), &share_partitions, &liveness);
+            drop(permit);
         });
-        parts
+        chunks
     }
 
     /// Finds out which brokers run. Sends requests only while this node knows no active controller.
-    async fn running(&self, broker: &Broker) -> BrokerLiveness {
+    async fn broker_liveness(&self, broker: &Broker) -> BrokerLiveness {
         let has_controller = match self.controller.get() {
             Some(controller) => controller.quorum.borrow().leader.is_some(),
             None => self.leader.get().is_some_and(|leader| leader.borrow().is_some()),
@@ -362,16 +363,16 @@ impl Exporter {
 
     /// Begins to write the page of the metrics that clients have pushed.
     async fn client_page(self: &Arc<Self>) -> mpsc::Receiver<String> {
-        let place = self.writing.clone().acquire_owned().await.expect("the semaphore is never closed");
+        let permit = self.writing.clone().acquire_owned().await.expect("the semaphore is never closed");
         let telemetry = self.broker.get().and_then(|broker| broker.telemetry.as_ref());
         let clients = telemetry.map_or_else(Vec::new, |telemetry| telemetry.clients(self.node.clock.ticks()));
-        let (sender, parts) = mpsc::channel(1);
+        let (sender, chunks) = mpsc::channel(1);
         tokio::task::spawn_blocking(move || {
             // This fails if the client has closed its connection.
-            clients::write(MetricsWriter::new(move |part| sender.blocking_send(part).is_ok()), &clients);
-            drop(place);
+            clients::write(MetricsWriter::new(move |chunk| sender.blocking_send(chunk).is_ok()), &clients);
+            drop(permit);
         });
-        parts
+        chunks
     }
 
     /// Writes the page. A slow client can block this function, so it holds no lock while it writes.
@@ -380,8 +381,8 @@ impl Exporter {
         mut text: MetricsWriter,
         detail: Detail,
         groups: Option<&groups::Groups>,
-        queues: &[QueueStatus],
-        running: &BrokerLiveness,
+        share_partitions: &[QueueStatus],
+        liveness: &BrokerLiveness,
     ) {
         let Node { id, build, metrics, image, clock } = &self.node;
         let image = image.get();
@@ -434,8 +435,8 @@ impl Exporter {
             )
             .value(u8::from(broker.replicas.is_self_fenced()));
             self.write_idle(&mut text);
-            cluster::write_broker(&mut text, &image, &self.node, running);
-            partitions::write(&mut text, &broker.replicas, metrics, running, detail);
+            cluster::write_broker(&mut text, &image, &self.node, liveness);
+            partitions::write(&mut text, &broker.replicas, metrics, liveness, detail);
             requests::write_waiting(&mut text, &metrics.requests);
             requests::write_sessions(&mut text, &metrics.fetch_sessions);
             if detail >= Detail::Topic {
@@ -456,7 +457,7 @@ impl Exporter {
                 groups.write(&mut text, detail, max_bytes);
             }
             shares::write_counts(&mut text, &broker.deliveries);
-            shares::write_queues(&mut text, queues, detail, max_bytes);
+            shares::write_share_partitions(&mut text, share_partitions, detail, max_bytes);
             if let Some(telemetry) = &broker.telemetry {
                 clients::write_counts(&mut text, telemetry.counts(clock.ticks()));
             }

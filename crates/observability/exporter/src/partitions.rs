@@ -87,13 +87,13 @@ const OF_BROKER: [Gauge<ReplicaSnapshot>; 5] = [
 ];
 
 impl ReplicaSnapshot {
-    fn new(replica: &Replica, assigned: &Arc<Partition>, node: NodeId, running: &BrokerLiveness) -> Self {
+    fn new(replica: &Replica, assigned: &Arc<Partition>, node: NodeId, liveness: &BrokerLiveness) -> Self {
         let name = replica.name();
         Self {
             labels: Labels::new(&[("topic", &name.topic), ("partition", &name.partition)]),
             node,
             assigned: assigned.clone(),
-            in_sync: running.in_sync(assigned),
+            in_sync: liveness.in_sync(assigned),
             view: replica.view(),
             size: replica.size(),
             segments: replica.segment_count(),
@@ -135,22 +135,22 @@ pub(crate) fn write(
     text: &mut MetricsWriter,
     replicas: &ReplicaManager,
     metrics: &Metrics,
-    running: &BrokerLiveness,
+    liveness: &BrokerLiveness,
     detail: Detail,
 ) {
     let image = replicas.image();
     let node = replicas.node();
-    let mut held = Vec::new();
+    let mut snapshot = Vec::new();
     let mut assigned_here = 0_usize;
     for topic in image.topics.iter() {
         let hosted = replicas.topic_by_id(topic.id);
         for (index, assigned) in topic.iter().filter(|(_, assigned)| assigned.is_replica(node)) {
             assigned_here += 1;
             let replica = hosted.as_ref().and_then(|hosted| hosted.partition(index));
-            held.extend(
+            snapshot.extend(
                 replica
                     .filter(|replica| !replica.is_offline())
-                    .map(|replica| ReplicaSnapshot::new(replica, assigned, node, running)),
+                    .map(|replica| ReplicaSnapshot::new(replica, assigned, node, liveness)),
             );
         }
     }
@@ -158,10 +158,14 @@ pub(crate) fn write(
         text.gauge(&format!("kafka_server_replicamanager_{name}"), help).value(value);
     };
     for (name, help, value) in OF_BROKER {
-        gauge(name, help, held.iter().map(value).sum());
+        gauge(name, help, snapshot.iter().map(value).sum());
     }
     gauge("partitioncount", "Replicas on this broker", assigned_here as i64);
-    gauge("offlinereplicacount", "Replicas in failed log directories", (assigned_here - held.len()) as i64);
+    gauge(
+        "offlinereplicacount",
+        "Replicas in failed log directories",
+        (assigned_here - snapshot.len()) as i64,
+    );
     for (name, help, counter) in [
         ("isrshrinks", "Times that an ISR has shrunk", &metrics.isr_shrinks),
         ("isrexpands", "Times that an ISR has expanded", &metrics.isr_expands),
@@ -173,15 +177,15 @@ pub(crate) fn write(
     text.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Log directories that have failed")
         .value(replicas.failed_dirs());
     text.gauge("ottla_replicas_with_lost_records", "Replicas that lack records which they had on disk")
-        .value(held.iter().filter(|held| held.has_lost_records).count());
+        .value(snapshot.iter().filter(|snapshot| snapshot.has_lost_records).count());
     text.counter("ottla_replica_losses_total", "Replicas that were found with lost records")
         .value(replicas.losses());
     text.gauge("ottla_replicas_size_bytes", "Bytes of the segments of all replicas")
-        .value(held.iter().map(|held| held.size).sum::<u64>());
-    write_leaders(text, &image, node, running, detail);
+        .value(snapshot.iter().map(|snapshot| snapshot.size).sum::<u64>());
+    write_leaders(text, &image, node, liveness, detail);
     if detail >= Detail::Partition {
-        write_each(text, OF_REPLICAS, held.iter());
-        write_each(text, OF_LEADERS, held.iter().filter(|held| held.view.is_leader));
+        write_each(text, OF_REPLICAS, snapshot.iter());
+        write_each(text, OF_LEADERS, snapshot.iter().filter(|snapshot| snapshot.view.is_leader));
     }
 }
 
@@ -193,17 +197,17 @@ fn write_leaders(
     text: &mut MetricsWriter,
     image: &Image,
     node: NodeId,
-    running: &BrokerLiveness,
+    liveness: &BrokerLiveness,
     detail: Detail,
 ) {
     let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
     text.gauge("ottla_offline_partitions", "Partitions of the cluster without a running leader")
-        .value(partitions.filter(|partition| running.is_offline(partition)).count());
+        .value(partitions.filter(|partition| liveness.is_offline(partition)).count());
     if detail < Detail::Topic {
         return;
     }
-    let shows_offline = running.brokers(image).into_iter().min().is_none_or(|lowest| lowest == node);
-    let shown_leader = |partition: &Partition| match running.is_offline(partition) {
+    let shows_offline = liveness.brokers(image).into_iter().min().is_none_or(|lowest| lowest == node);
+    let shown_leader = |partition: &Partition| match liveness.is_offline(partition) {
         true => shows_offline.then_some(NO_LEADER),
         false => (partition.leader == node).then_some(node),
     };
@@ -229,12 +233,12 @@ fn write_leaders(
 fn write_each<'a>(
     text: &mut MetricsWriter,
     gauges: impl IntoIterator<Item = Gauge<ReplicaSnapshot>>,
-    held: impl Iterator<Item = &'a ReplicaSnapshot> + Clone,
+    snapshot: impl Iterator<Item = &'a ReplicaSnapshot> + Clone,
 ) {
     for (name, help, value) in gauges {
         let mut family = text.gauge(name, help);
-        for held in held.clone() {
-            family.sample(&held.labels, value(held));
+        for snapshot in snapshot.clone() {
+            family.sample(&snapshot.labels, value(snapshot));
         }
     }
 }

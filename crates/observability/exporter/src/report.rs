@@ -19,23 +19,23 @@ use crate::{
 };
 
 impl Exporter {
-    /// Returns the sections of the report that the bit mask `parts` selects. `name` restricts it to one topic
-    /// or group. Each of the `probes` asks for the state of a log at a group's offset. The report's decisions
-    /// are those that this node has recorded.
+    /// Returns the sections of the report that the bit mask `sections` selects. `name` restricts it to one
+    /// topic or group. Each of the `probes` asks for the state of a log at a group's offset. The report's
+    /// decisions are those that this node has recorded.
     pub fn report(
         self: Arc<Self>,
-        parts: i32,
+        sections: i32,
         name: Option<String>,
         probes: Vec<Probe>,
     ) -> BoxFuture<'static, Report> {
         Box::pin(async move {
             let mut report = Report::default();
-            let wants = move |part| parts & part != 0;
+            let wants = move |part| sections & part != 0;
             if wants(section::DECISIONS) {
                 report.decisions = self.node.metrics.decisions.all();
             }
             let Some(broker) = self.broker.get() else { return report };
-            let _place = self.reporting.acquire().await;
+            let _permit = self.reporting.acquire().await;
             if wants(section::GROUPS) {
                 let groups = self.add_groups(&mut report, broker, name.as_deref()).await;
                 if wants(section::POSITIONS) {
@@ -50,13 +50,14 @@ impl Exporter {
             if wants(section::DISKS) {
                 report.disks = disks(&broker.replicas);
             }
-            let running = if wants(section::STATES) { Some(self.running(broker).await) } else { None };
+            let liveness =
+                if wants(section::STATES) { Some(self.broker_liveness(broker).await) } else { None };
             // Visiting every partition can take long enough to block a runtime worker.
             let exporter = self.clone();
             let completed = tokio::task::spawn_blocking(move || {
                 let broker = exporter.broker.get()?;
-                if let Some(running) = running {
-                    states::add(&mut report, &broker.replicas, &running);
+                if let Some(liveness) = liveness {
+                    states::add(&mut report, &broker.replicas, &liveness);
                 }
                 if wants(section::DISKS) {
                     report.leaderless = leaderless(&broker.replicas);
@@ -83,13 +84,13 @@ impl Exporter {
         // the console.
         let groups = GroupCache::default().describe(broker, id).await;
         report.groups = groups.lags();
-        let queues = shares::describe(&broker.deliveries).await;
-        report.lacks_groups = !groups.is_complete || queues.is_none();
+        let share_partitions = shares::describe(&broker.deliveries).await;
+        report.lacks_groups = !groups.is_complete || share_partitions.is_none();
         let mut of_others = HashSet::new();
-        for queue in queues.into_iter().flatten().map(shares::reported) {
-            match id.is_none_or(|id| queue.group == id) {
-                true => report.queues.push(queue),
-                false => of_others.extend(queue.dead_letter_topic),
+        for share_partition in share_partitions.into_iter().flatten().map(shares::to_report) {
+            match id.is_none_or(|id| share_partition.group == id) {
+                true => report.queues.push(share_partition),
+                false => of_others.extend(share_partition.dead_letter_topic),
             }
         }
         report.other_dead_letter_topics.extend(of_others);
@@ -102,19 +103,26 @@ impl Exporter {
         let history = self.history.lock();
         report.lag_history.extend(name.and_then(|id| history.lags.get(id)).into_iter().flatten());
         report.lag_gaps.extend(name.and_then(|id| history.gaps.get(id)).into_iter().flatten());
-        for group in report.groups.iter_mut().filter(|group| !group.is_queue()) {
+        for group in report.groups.iter_mut().filter(|group| !group.is_share_group()) {
             group.grows =
                 history.grows(&group.id) || (group.members == 0 && history.is_left_unread(&group.id));
             for (topic, positions) in &mut group.positions {
-                for place in positions {
-                    place.motion = history.motions.of((&group.id, topic, place.partition), place.offset, now);
+                for position in positions {
+                    position.motion = history.offset_tracker.movement(
+                        (&group.id, topic, position.partition),
+                        position.offset,
+                        now,
+                    );
                 }
             }
         }
-        for queue in &mut report.queues {
-            queue.grows = history.grows(&queue.group);
-            queue.motion =
-                history.motions.of((&queue.group, &queue.topic, queue.partition), queue.start, now);
+        for share_partition in &mut report.queues {
+            share_partition.grows = history.grows(&share_partition.group);
+            share_partition.motion = history.offset_tracker.movement(
+                (&share_partition.group, &share_partition.topic, share_partition.partition),
+                share_partition.start,
+                now,
+            );
         }
     }
 
@@ -154,12 +162,12 @@ fn leaderless(replicas: &ReplicaManager) -> Vec<LeaderlessReplica> {
 
 fn disks(replicas: &ReplicaManager) -> Vec<LogDirReport> {
     let config = replicas.config();
-    let known = replicas.dir_status();
+    let statuses = replicas.dir_status();
     let disk = |path: &String| {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
         let is_offline = replicas.is_dir_offline(&path);
         let disk = LogDirReport { path: path.display().to_string(), is_offline, ..LogDirReport::default() };
-        let Some(dir) = known.iter().find(|dir| dir.path == path) else { return disk };
+        let Some(dir) = statuses.iter().find(|dir| dir.path == path) else { return disk };
         LogDirReport {
             space: dir.space,
             is_full: dir.is_full,
@@ -176,12 +184,12 @@ fn disks(replicas: &ReplicaManager) -> Vec<LogDirReport> {
 }
 
 fn partitions_with_open_transactions(replicas: &ReplicaManager) -> Vec<(String, i32)> {
-    let mut found = Vec::new();
+    let mut partitions = Vec::new();
     replicas.each(|replica| {
         let view = replica.view();
         if view.is_leader && view.last_stable_offset < view.high_watermark {
-            found.push((replica.name().topic.to_string(), replica.name().partition));
+            partitions.push((replica.name().topic.to_string(), replica.name().partition));
         }
     });
-    found
+    partitions
 }

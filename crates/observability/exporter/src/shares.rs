@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_metrics::{Labels, MetricsWriter};
-use ottla_report::{BlockingKey, QueueLimit, SharePartitionReport};
+use ottla_report::{BlockingKey, SharePartitionLimit, SharePartitionReport};
 use ottla_share_core::delivery::{DeliveryDiagnostics, WindowLimit};
 use ottla_share_manager::{Backlog, Deliveries, QueueProgress, QueueStatus};
 use tokio::{task::spawn_blocking, time::timeout};
@@ -23,54 +23,54 @@ const LINE: usize = 120;
 pub(crate) async fn describe(deliveries: &Arc<Deliveries>) -> Option<Vec<QueueStatus>> {
     let deliveries = deliveries.clone();
     let reading = spawn_blocking(move || {
-        let mut queues = deliveries.statuses();
-        queues.sort_unstable_by(|one, other| order(one).cmp(&order(other)));
+        let mut statuses = deliveries.statuses();
+        statuses.sort_unstable_by(|one, other| order(one).cmp(&order(other)));
         // A recreated topic can be loaded under both its old and its new id, but a metrics page must not
         // contain a sample twice.
-        queues.dedup_by(|one, other| order(one) == order(other));
-        queues
+        statuses.dedup_by(|one, other| order(one) == order(other));
+        statuses
     });
     timeout(TIMEOUT, reading).await.ok().and_then(Result::ok)
 }
 
-fn order(queue: &QueueStatus) -> (&str, &str, i32) {
-    (&queue.key.group, &queue.topic, queue.key.partition.partition)
+fn order(status: &QueueStatus) -> (&str, &str, i32) {
+    (&status.key.group, &status.topic, status.key.partition.partition)
 }
 
 /// Converts the status of a share partition to its form in a report.
-pub(crate) fn reported(queue: QueueStatus) -> SharePartitionReport {
-    let Backlog { progress, start, lag, oldest_ms, open_transaction_offset } = queue.backlog;
-    let QueueProgress { settings, numbers, obstacles, dead_letter_error, write_error, .. } = progress;
+pub(crate) fn to_report(status: QueueStatus) -> SharePartitionReport {
+    let Backlog { progress, start, lag, oldest_ms, open_transaction_offset } = status.backlog;
+    let QueueProgress { settings, stats, diagnostics, dead_letter_error, write_error, .. } = progress;
     SharePartitionReport {
-        group: queue.key.group.to_string(),
-        topic: queue.topic.to_string(),
-        partition: queue.key.partition.partition,
+        group: status.key.group.to_string(),
+        topic: status.topic.to_string(),
+        partition: status.key.partition.partition,
         lag,
-        open: numbers.delivered,
-        retries: obstacles.retries,
-        waiting_for_dead_letter: numbers.archiving,
-        held: obstacles.held,
-        waiting_for_retry: numbers.waiting,
-        waiting_for_key: numbers.blocked,
-        blocking_key: obstacles.key.map(|key| BlockingKey {
+        open: stats.delivered,
+        retries: diagnostics.retries,
+        waiting_for_dead_letter: stats.archiving,
+        held: diagnostics.held,
+        waiting_for_retry: stats.waiting,
+        waiting_for_key: stats.blocked,
+        blocking_key: diagnostics.key.map(|key| BlockingKey {
             offset: key.offset,
             waiting: key.waiting,
             has_failed: key.has_failed,
         }),
         start,
         oldest_ms,
-        full: obstacles.limit.map(|limit| match limit {
-            WindowLimit::Span => QueueLimit::Span,
-            WindowLimit::Locks => QueueLimit::Locks,
-            WindowLimit::Waiting => QueueLimit::Waiting,
-            WindowLimit::Memory => QueueLimit::Memory,
+        full: diagnostics.limit.map(|limit| match limit {
+            WindowLimit::Span => SharePartitionLimit::Span,
+            WindowLimit::Locks => SharePartitionLimit::Locks,
+            WindowLimit::Waiting => SharePartitionLimit::Waiting,
+            WindowLimit::Memory => SharePartitionLimit::Memory,
         }),
         open_transaction_offset,
         dead_letter_topic: settings.dead_letters.as_ref().map(|letters| letters.topic.to_string()),
-        dead_letters: queue.dead_letters,
+        dead_letters: status.dead_letters,
         dead_letter_error,
         write_error: write_error.map(|code| code.to_string()),
-        load_error: queue.load_error.map(|code| code.to_string()),
+        load_error: status.load_error.map(|code| code.to_string()),
         ..SharePartitionReport::default()
     }
 }
@@ -135,34 +135,34 @@ pub(crate) fn write_counts(text: &mut MetricsWriter, deliveries: &Deliveries) {
     }
 }
 
-/// Writes the per-group metrics. `queues` come from [`describe`], and `max_bytes` limits the total size of
+/// Writes the per-group metrics. `statuses` come from [`describe`], and `max_bytes` limits the total size of
 /// the per-partition lines.
-pub(crate) fn write_queues(
+pub(crate) fn write_share_partitions(
     text: &mut MetricsWriter,
-    queues: &[QueueStatus],
+    statuses: &[QueueStatus],
     detail: Detail,
     max_bytes: usize,
 ) {
-    write_topics(text, queues);
+    write_topics(text, statuses);
     if detail >= Detail::Partition {
-        let left = |room: &mut usize, queue| {
-            *room = room.checked_sub(2 * (LINE + labels(queue).text_len()))?;
+        let left = |bytes_left: &mut usize, status| {
+            *bytes_left = bytes_left.checked_sub(2 * (LINE + labels(status).text_len()))?;
             Some(())
         };
-        let shown = queues.iter().scan(max_bytes, left).count();
+        let shown = statuses.iter().scan(max_bytes, left).count();
         let help = "Share partitions without metrics of their own, because of ottla.metrics.groups.max.bytes";
-        text.gauge("ottla_metrics_omitted_share_partitions", help).value(queues.len() - shown);
-        write_partitions(text, &queues[..shown]);
+        text.gauge("ottla_metrics_omitted_share_partitions", help).value(statuses.len() - shown);
+        write_partitions(text, &statuses[..shown]);
     }
 }
 
-/// Writes one sample per group and topic for each metric, aggregated over the share partitions in `queues`.
-fn write_topics(text: &mut MetricsWriter, queues: &[QueueStatus]) {
-    let all = || queues.chunk_by(|one, other| one.key.group == other.key.group && one.topic == other.topic);
+/// Writes one sample per group and topic for each metric, aggregated over the share partitions in `statuses`.
+fn write_topics(text: &mut MetricsWriter, statuses: &[QueueStatus]) {
+    let all = || statuses.chunk_by(|one, other| one.key.group == other.key.group && one.topic == other.topic);
     let name = "ottla_share_stalled_partitions";
     let mut stalled = text.gauge(name, "Share partitions that cannot load, or have too many waiting records");
     for topic in all() {
-        stalled.sample(&labels(&topic[0]), topic.iter().filter(|queue| is_stalled(queue)).count());
+        stalled.sample(&labels(&topic[0]), topic.iter().filter(|status| is_stalled(status)).count());
     }
     let mut letters = text.counter("ottla_share_dead_letters_total", "Written dead letters of a share group");
     for topic in all() {
@@ -170,54 +170,55 @@ fn write_topics(text: &mut MetricsWriter, queues: &[QueueStatus]) {
     }
     // Topics with a partition that failed to load are omitted, so that an unknown backlog does not look like
     // a small one.
-    let known = || all().filter(|topic| topic.iter().all(|queue| queue.load_error.is_none()));
+    let loaded = || all().filter(|topic| topic.iter().all(|status| status.load_error.is_none()));
     let mut sums = |name: &str, help: &str, value: fn(&Backlog) -> i64| {
         let mut family = text.gauge(name, help);
-        for topic in known() {
-            let sum = topic.iter().map(|queue| value(&queue.backlog)).fold(0, i64::saturating_add);
+        for topic in loaded() {
+            let sum = topic.iter().map(|status| value(&status.backlog)).fold(0, i64::saturating_add);
             family.sample(&labels(&topic[0]), sum);
         }
     };
     sums("ottla_share_lag", "Records that a share group has not finished", |it| it.lag);
     sums("ottla_share_open_records", "Records that were delivered and are not finished", |it| {
-        it.progress.numbers.delivered
+        it.progress.stats.delivered
     });
-    sums("ottla_share_waiting_retries", "Records in retry backoff", |it| it.progress.numbers.waiting);
-    sums("ottla_share_blocked_records", "Records that wait for their key", |it| it.progress.numbers.blocked);
+    sums("ottla_share_waiting_retries", "Records in retry backoff", |it| it.progress.stats.waiting);
+    sums("ottla_share_blocked_records", "Records that wait for their key", |it| it.progress.stats.blocked);
     sums("ottla_share_waiting_dead_letters", "Records whose dead letters are not written yet", |it| {
-        it.progress.numbers.archiving
+        it.progress.stats.archiving
     });
     let name = "ottla_share_oldest_open_record_age_seconds";
     let mut ages = text.gauge(name, "Age of the oldest record that a share group has not finished");
-    for topic in known() {
-        let oldest_ms = topic.iter().map(|queue| queue.backlog.oldest_ms).fold(0, i64::max);
+    for topic in loaded() {
+        let oldest_ms = topic.iter().map(|status| status.backlog.oldest_ms).fold(0, i64::max);
         ages.sample(&labels(&topic[0]), oldest_ms as f64 / 1000.0);
     }
 }
 
 /// True if no consumer holds records or can acquire any. Reaching a limit is not sufficient, because a busy
 /// share partition with few keys also reaches the limits.
-fn is_stalled(queue: &QueueStatus) -> bool {
-    let DeliveryDiagnostics { limit, held, .. } = queue.backlog.progress.obstacles;
-    queue.load_error.is_some()
+fn is_stalled(status: &QueueStatus) -> bool {
+    let DeliveryDiagnostics { limit, held, .. } = status.backlog.progress.diagnostics;
+    status.load_error.is_some()
         || (held == 0 && matches!(limit, Some(WindowLimit::Waiting | WindowLimit::Memory)))
 }
 
-fn write_partitions(text: &mut MetricsWriter, queues: &[QueueStatus]) {
-    let of_partition = |queue: &QueueStatus| labels(queue).with("partition", queue.key.partition.partition);
+fn write_partitions(text: &mut MetricsWriter, statuses: &[QueueStatus]) {
+    let of_partition =
+        |status: &QueueStatus| labels(status).with("partition", status.key.partition.partition);
     let name = "kafka_server_sharepartitionmetrics_inflightmessagecount";
     let mut offsets = text.gauge(name, "Offsets from the start offset to the end of the delivered records");
-    for queue in queues {
-        let numbers = queue.backlog.progress.numbers;
-        offsets.sample(&of_partition(queue), numbers.end - numbers.start);
+    for status in statuses {
+        let numbers = status.backlog.progress.stats;
+        offsets.sample(&of_partition(status), numbers.end - numbers.start);
     }
     let name = "kafka_server_sharepartitionmetrics_inflightbatchcount";
     let mut ranges = text.gauge(name, "Ranges in which the leader tracks these offsets");
-    for queue in queues {
-        ranges.sample(&of_partition(queue), queue.backlog.progress.numbers.ranges);
+    for status in statuses {
+        ranges.sample(&of_partition(status), status.backlog.progress.stats.ranges);
     }
 }
 
-fn labels(queue: &QueueStatus) -> Labels {
-    Labels::new(&[("group", &queue.key.group), ("topic", &queue.topic)])
+fn labels(status: &QueueStatus) -> Labels {
+    Labels::new(&[("group", &status.key.group), ("topic", &status.topic)])
 }

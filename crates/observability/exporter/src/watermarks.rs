@@ -31,7 +31,7 @@ pub(crate) type CommittedOffsets = HashSet<(TopicPartition, Offset)>;
 pub struct LeaderOffsetClient {
     client: Client,
     /// The high watermarks from the last scrape, which are used if a leader does not respond.
-    known: Mutex<HashMap<TopicPartitionId, Offset>>,
+    cached_ends: Mutex<HashMap<TopicPartitionId, Offset>>,
 }
 
 impl LeaderOffsetClient {
@@ -39,21 +39,21 @@ impl LeaderOffsetClient {
     #[must_use]
     pub fn new(replicas: Arc<ReplicaManager>, peers: PeerOptions, listener: &str) -> Self {
         let peers = PeerOptions { request_timeout: TIMEOUT, ..peers };
-        Self { client: broker_client(replicas, peers, listener), known: Mutex::default() }
+        Self { client: broker_client(replicas, peers, listener), cached_ends: Mutex::default() }
     }
 
     /// Pings all other unfenced brokers, and returns those that do not respond.
     pub(crate) async fn unreachable(&self, image: &Image, node: NodeId) -> HashSet<NodeId> {
         let others = image.alive_brokers().map(|broker| broker.id).filter(|id| *id != node);
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for id in others {
-            asked.push(async move {
+            requests.push(async move {
                 let peer = self.client.peer(Destination::Node(id)).await.ok()??;
                 let answer = peer.request(0..=2, |_| ApiVersionsRequest::default()).await;
                 answer.is_err().then_some(id)
             });
         }
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Returns the high watermarks of partitions, omitting those whose high watermark was never known. If
@@ -66,8 +66,8 @@ impl LeaderOffsetClient {
     ) -> PartitionOffsets {
         let image = replicas.image();
         let current = self.current(replicas, &image, partitions, OffsetSpec::LATEST).await;
-        let mut known = self.known.lock();
-        let before = if are_all { std::mem::take(&mut *known) } else { known.clone() };
+        let mut cached_ends = self.cached_ends.lock();
+        let before = if are_all { std::mem::take(&mut *cached_ends) } else { cached_ends.clone() };
         let mut ends = PartitionOffsets::new();
         for partition in partitions {
             let Some(topic) = image.topic(&partition.topic) else { continue };
@@ -80,7 +80,7 @@ impl LeaderOffsetClient {
                 // A value that the local replica has need not be cached, because the replica will also have
                 // it at the next scrape.
                 if replicas.by_id(id).is_none_or(|replica| replica.view().high_watermark != end) {
-                    known.insert(id, end);
+                    cached_ends.insert(id, end);
                 }
                 ends.insert(partition.clone(), end);
             }
@@ -99,21 +99,21 @@ impl LeaderOffsetClient {
 
     /// Returns those offsets after which the partition's leader finds no record. Sends one request to each
     /// leader.
-    pub(crate) async fn finished(&self, image: &Image, places: CommittedOffsets) -> CommittedOffsets {
+    pub(crate) async fn finished(&self, image: &Image, committed: CommittedOffsets) -> CommittedOffsets {
         let mut by_leader = HashMap::<_, Vec<_>>::new();
-        for (at, offset) in &places {
+        for (at, offset) in &committed {
             let leader = image.partition(&at.topic, at.partition).filter(|it| it.has_leader());
             let Some(leader) = leader.map(|it| it.leader) else { continue };
             by_leader.entry(leader).or_default().push((&*at.topic, at.partition, *offset));
         }
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for (leader, mut probes) in by_leader {
             probes.truncate(MAX_PROBES);
-            asked.push(async move { (self.client.probe(leader, &probes, TIMEOUT).await, probes) });
+            requests.push(async move { (self.client.probe(leader, &probes, TIMEOUT).await, probes) });
         }
-        let answers = join_all(asked).await.into_iter();
-        let answers = answers.flat_map(|(logs, probes)| logs.into_iter().flatten().zip(probes));
-        let finished = answers.filter(|(log, _)| log.is_some_and(|log| log.next == NextRecord::Nothing));
+        let responses = join_all(requests).await.into_iter();
+        let responses = responses.flat_map(|(logs, probes)| logs.into_iter().flatten().zip(probes));
+        let finished = responses.filter(|(log, _)| log.is_some_and(|log| log.next == NextRecord::Nothing));
         finished.map(|(_, (topic, index, offset))| (TopicPartition::new(topic, index), offset)).collect()
     }
 
@@ -140,8 +140,8 @@ impl LeaderOffsetClient {
                 _ => elsewhere.push((partition.clone(), assigned.leader)),
             }
         }
-        let answers = self.client.offsets_at(elsewhere, spec).await;
-        ends.extend(answers.into_iter().filter_map(|(at, end)| Some((at, end.ok()?))));
+        let responses = self.client.offsets_at(elsewhere, spec).await;
+        ends.extend(responses.into_iter().filter_map(|(at, end)| Some((at, end.ok()?))));
         ends
     }
 }

@@ -18,14 +18,14 @@ pub(crate) fn mark(snapshot: &mut ClusterSnapshot) {
 pub fn add_kafka_brokers(snapshot: &mut ClusterSnapshot, cluster: &Cluster) {
     for broker in snapshot.brokers.iter_mut().filter(|broker| !broker.is_fenced) {
         // Only Ottla brokers report their view of the network.
-        let is_own = snapshot.network.iter().any(|it| it.id == broker.id);
-        if is_own || (snapshot.reports.contains_key(&broker.id) && !broker.is_kafka_only) {
+        let is_ottla = snapshot.network.iter().any(|it| it.id == broker.id);
+        if is_ottla || (snapshot.reports.contains_key(&broker.id) && !broker.is_kafka_only) {
             continue;
         }
         snapshot.reports.remove(&broker.id);
-        if let Some(known) = cluster.broker(broker.id).filter(|known| known.running) {
+        if let Some(described) = cluster.broker(broker.id).filter(|described| described.running) {
             broker.is_kafka_only = true;
-            let disks = known.dirs.iter().map(disk).collect();
+            let disks = described.dirs.iter().map(disk).collect();
             snapshot.reports.insert(broker.id, Report { disks, ..Report::default() });
         }
     }

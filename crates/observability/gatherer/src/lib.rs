@@ -27,22 +27,22 @@ pub const GROUPS: i32 = section::GROUPS | section::POSITIONS;
 /// Timeout for a step that needs a controller or a coordinator. If it expires, the step's data stays unknown.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the registered brokers, and the diagnosis input for the report sections in `parts`. `name`
+/// Returns the registered brokers, and the diagnosis input for the report sections in `sections`. `name`
 /// restricts it to one topic or group. The result does not include the [`controllers`].
 ///
 /// # Errors
 /// No broker answers.
 pub fn gather<'a>(
     client: &'a Client,
-    parts: i32,
+    sections: i32,
     name: Option<&'a str>,
 ) -> LocalBoxFuture<'a, Result<(Vec<Node>, ClusterSnapshot), Error>> {
     Box::pin(async move {
         let mut nodes = client.cluster_with_fenced().await?.nodes;
         nodes.shared_sort_by_key(|node| node.id);
-        let wants_layout = parts & section::STATES != 0;
+        let wants_layout = sections & section::STATES != 0;
         let (reports, network) = futures::join!(
-            reports(client, &nodes, parts & !section::STATES, name),
+            reports(client, &nodes, sections & !section::STATES, name),
             client.network(if wants_layout { &nodes[..] } else { &[] }),
         );
         let broker = |it: &Node| Broker {
@@ -60,7 +60,7 @@ pub fn gather<'a>(
         if wants_layout {
             snapshot.layout = layout(client, &snapshot).await;
         }
-        if parts & section::POSITIONS != 0 {
+        if sections & section::POSITIONS != 0 {
             queues::add_stored(client, &mut snapshot, name.is_some()).await;
             logs::add(client, &mut snapshot).await;
             // After an offset reset, the stored start offsets replace the leaders' and need new probes.
@@ -94,14 +94,14 @@ pub async fn controllers(client: &Client) -> QuorumState {
 async fn reports(
     client: &Client,
     nodes: &[Node],
-    parts: i32,
+    sections: i32,
     name: Option<&str>,
 ) -> BTreeMap<NodeId, Report> {
-    let asked = nodes.iter().filter(|node| !node.fenced).map(async |node| {
-        let request = OttlaReportRequest { parts, name: name.map(text), ..Default::default() };
+    let requests = nodes.iter().filter(|node| !node.fenced).map(async |node| {
+        let request = OttlaReportRequest { parts: sections, name: name.map(text), ..Default::default() };
         Some((node.id, client.report(Destination::Node(node.id), request, CALL_TIMEOUT).await?))
     });
-    join_all(asked).await.into_iter().flatten().collect_tree()
+    join_all(requests).await.into_iter().flatten().collect_tree()
 }
 
 /// Requests the states of all topics. It prefers the broker that listed the nodes, so that both responses are

@@ -31,8 +31,8 @@ pub(crate) async fn add(client: &Client, snapshot: &mut ClusterSnapshot) {
 /// the memory.
 fn tables_for(groups: &GroupIndex<'_>) -> Logs {
     let mut counts: HashMap<&str, usize> = HashMap::new();
-    for (topic, places) in groups.listed().flat_map(|group| &group.positions) {
-        *counts.entry(topic).or_default() += places.len();
+    for (topic, positions) in groups.listed().flat_map(|group| &group.positions) {
+        *counts.entry(topic).or_default() += positions.len();
     }
     counts.into_iter().map(|(topic, count)| (topic.to_owned(), HashMap::with_capacity(count))).collect()
 }
@@ -44,8 +44,8 @@ fn probes<'a>(groups: &GroupIndex<'a>, leader: NodeId) -> impl Iterator<Item = P
     let active = groups.listed().filter(|group| group.members > 0);
     let idle = groups.listed().filter(|group| group.members == 0);
     let positions = active.chain(idle).flat_map(|group| groups.positions(group));
-    let led = positions.filter(move |position| position.place.leader == leader);
-    led.map(|position| (position.topic, position.place.partition, position.place.offset))
+    let led = positions.filter(move |position| position.group_position.leader == leader);
+    led.map(|position| (position.topic, position.group_position.partition, position.group_position.offset))
 }
 
 /// Takes the probes for the next request, skipping duplicates and those that already have a result.
@@ -61,13 +61,13 @@ fn next_batch<'a>(probes: impl Iterator<Item = Probe<'a>>, logs: &Logs) -> Vec<P
 async fn ask(client: &Client, leader: NodeId, groups: &GroupIndex<'_>, logs: &RefCell<Logs>) {
     let mut probes = probes(groups, leader);
     loop {
-        let part = next_batch(&mut probes, &logs.borrow());
-        if part.is_empty() {
+        let batch = next_batch(&mut probes, &logs.borrow());
+        if batch.is_empty() {
             return;
         }
-        let Some(answers) = client.probe(leader, &part, CALL_TIMEOUT).await else { return };
+        let Some(results) = client.probe(leader, &batch, CALL_TIMEOUT).await else { return };
         let mut logs = logs.borrow_mut();
-        for (&(topic, partition, offset), log) in part.iter().zip(answers) {
+        for (&(topic, partition, offset), log) in batch.iter().zip(results) {
             if let Some((log, table)) = log.zip(logs.get_mut(topic)) {
                 table.insert((partition, offset), log);
             }
@@ -89,11 +89,11 @@ pub(crate) async fn name_transactions(client: &Client, snapshot: &mut ClusterSna
         ListTransactionsRequest::default()
             .with_producer_id_filters(producers.iter().map(|id| (*id).into()).collect())
     };
-    let asked = snapshot
+    let requests = snapshot
         .reports
         .keys()
         .map(|id| client.once("listTransactions", Destination::Node(*id), STEP_TIMEOUT, request));
     let listed =
-        join_all(asked).await.into_iter().flatten().flat_map(|(_, answer)| answer.transaction_states);
+        join_all(requests).await.into_iter().flatten().flat_map(|(_, answer)| answer.transaction_states);
     snapshot.transactions = listed.map(|it| (it.producer_id.0, it.transactional_id.to_string())).collect();
 }

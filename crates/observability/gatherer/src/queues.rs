@@ -24,16 +24,15 @@ const READ_BYTES: usize = 1 << 20;
 pub(crate) async fn add_stored(client: &Client, snapshot: &mut ClusterSnapshot, is_named: bool) {
     let groups = GroupIndex::of(snapshot);
     let may_be_reset = is_named && groups.listed().all(|group| group.members == 0);
-    let unloaded = groups.listed().filter(|group| group.is_queue()).filter(|group| {
+    let unloaded = groups.listed().filter(|group| group.is_share_group()).filter(|group| {
         may_be_reset
-            || groups
-                .positions(group)
-                .iter()
-                .any(|it| it.queue.is_none() && snapshot.reports.contains_key(&it.place.leader))
+            || groups.positions(group).iter().any(|it| {
+                it.share_partition.is_none() && snapshot.reports.contains_key(&it.group_position.leader)
+            })
     });
     let mut stored = Vec::new();
     // A client has only one connection to coordinators, so the requests are sent one after another.
-    let asked = async {
+    let queries = async {
         for group in unloaded {
             for (at, progress) in client.share_progress(&group.id).await.unwrap_or_default() {
                 stored.extend(progress.start_offset.zip(progress.lag).map(|(start, lag)| {
@@ -49,8 +48,8 @@ pub(crate) async fn add_stored(client: &Client, snapshot: &mut ClusterSnapshot, 
             }
         }
     };
-    _ = timeout(STEP_TIMEOUT, asked).await;
-    snapshot.stored_queues = stored;
+    _ = timeout(STEP_TIMEOUT, queries).await;
+    snapshot.stored_share_partitions = stored;
 }
 
 /// Removes the leaders' reports on share partitions whose start offset differs from the stored one. Returns
@@ -60,11 +59,14 @@ pub(crate) fn drop_outdated(snapshot: &mut ClusterSnapshot) -> bool {
         return false;
     }
     let starts: HashMap<_, _> =
-        snapshot.stored_queues.iter().map(|it| ((&*it.topic, it.partition), it.start)).collect();
-    let is_outdated = |queue: &mut SharePartitionReport| {
-        let log = snapshot.logs.get(&queue.topic).and_then(|logs| logs.get(&(queue.partition, queue.start)));
-        let stored = starts.get(&(&*queue.topic, queue.partition));
-        stored.zip(log).is_some_and(|(stored, log)| log.start.max(*stored) != queue.start)
+        snapshot.stored_share_partitions.iter().map(|it| ((&*it.topic, it.partition), it.start)).collect();
+    let is_outdated = |share_partition: &mut SharePartitionReport| {
+        let log = snapshot
+            .logs
+            .get(&share_partition.topic)
+            .and_then(|logs| logs.get(&(share_partition.partition, share_partition.start)));
+        let stored = starts.get(&(&*share_partition.topic, share_partition.partition));
+        stored.zip(log).is_some_and(|(stored, log)| log.start.max(*stored) != share_partition.start)
     };
     snapshot.reports.values_mut().flat_map(|report| report.queues.extract_if(.., is_outdated)).count() > 0
 }
@@ -72,14 +74,14 @@ pub(crate) fn drop_outdated(snapshot: &mut ClusterSnapshot) -> bool {
 /// Counts the dead letters of each share group. A request per group is only needed if the dead letter topic
 /// has records.
 pub(crate) async fn count_dead_letters(client: &Client, snapshot: &mut ClusterSnapshot) {
-    let queues = snapshot.reports.values().flat_map(|report| &report.queues);
+    let share_partitions = snapshot.reports.values().flat_map(|report| &report.queues);
     let topics: HashMap<_, _> =
-        queues.filter_map(|it| Some((&it.group, it.dead_letter_topic.as_deref()?))).collect();
+        share_partitions.filter_map(|it| Some((&it.group, it.dead_letter_topic.as_deref()?))).collect();
     if topics.is_empty() {
         return;
     }
     let counts = &mut snapshot.dead_letters;
-    let asked = async {
+    let queries = async {
         let names: HashSet<&str> = topics.values().copied().collect();
         let filled = have_records(client, &Vec::from_iter(names)).await;
         let with =
@@ -91,19 +93,19 @@ pub(crate) async fn count_dead_letters(client: &Client, snapshot: &mut ClusterSn
             }
         }
     };
-    _ = timeout(STEP_TIMEOUT, Box::pin(asked)).await;
+    _ = timeout(STEP_TIMEOUT, Box::pin(queries)).await;
 }
 
 /// Sets the count of a share group to 0 if all dead letters in its topic belong to other groups.
 pub(crate) async fn exclude_other_groups_dead_letters(client: &Client, snapshot: &mut ClusterSnapshot) {
     let unsure = GroupIndex::of(snapshot).with_unattributed_dead_letters();
     // `should_stop` is always false, because the timeout below ends the read.
-    let access = ReadContext { client, fetcher: client, record_limit: READ_BYTES, should_stop: &|| false };
-    let asked = async {
+    let context = ReadContext { client, fetcher: client, record_limit: READ_BYTES, should_stop: &|| false };
+    let queries = async {
         for (group, topic) in unsure {
-            let choice =
+            let filter =
                 DeadLetterFilter { group: group.clone(), topic: Some(topic), ..DeadLetterFilter::default() };
-            if let Ok(mut letters) = DeadLetters::open(access, choice).await
+            if let Ok(mut letters) = DeadLetters::open(context, filter).await
                 && let Ok(count) = letters.count(READ_BYTES, &mut |_, _, _| {}).await
                 && count.is_complete
                 && count.total() == 0
@@ -112,7 +114,7 @@ pub(crate) async fn exclude_other_groups_dead_letters(client: &Client, snapshot:
             }
         }
     };
-    _ = timeout(STEP_TIMEOUT, Box::pin(asked)).await;
+    _ = timeout(STEP_TIMEOUT, Box::pin(queries)).await;
 }
 
 /// Returns for each topic whether it has records. Topics for which that is unknown are omitted.

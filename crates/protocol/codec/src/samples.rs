@@ -65,18 +65,18 @@ enum Form {
 
 /// Returns the body of a request, or `None` for an unknown key or version.
 pub fn request(key: i16, version: i16, fill: Fill, random: &mut dyn FnMut() -> u32) -> Option<Vec<u8>> {
-    grow(shapes::request(key)?, version, fill, Form::Canonical, random)
+    generate(shapes::request(key)?, version, fill, Form::Canonical, random)
 }
 
 /// Returns the body of a response, or `None` for an unknown key or version.
 pub fn response(key: i16, version: i16, fill: Fill, random: &mut dyn FnMut() -> u32) -> Option<Vec<u8>> {
-    grow(shapes::response(key)?, version, fill, Form::Canonical, random)
+    generate(shapes::response(key)?, version, fill, Form::Canonical, random)
 }
 
 /// Returns the body of the persisted record `name`, without prefix or frame, or `None` for an unknown name or
 /// version.
 pub fn record(name: &str, version: i16, fill: Fill, random: &mut dyn FnMut() -> u32) -> Option<Vec<u8>> {
-    grow(shapes::record(name)?, version, fill, Form::Canonical, random)
+    generate(shapes::record(name)?, version, fill, Form::Canonical, random)
 }
 
 /// Returns a malformed body of a request, or `None` for an unknown key or version.
@@ -86,7 +86,7 @@ pub fn malformed_request(
     fill: Fill,
     random: &mut dyn FnMut() -> u32,
 ) -> Option<Malformed> {
-    grow_malformed(shapes::request(key)?, version, fill, random)
+    generate_malformed(shapes::request(key)?, version, fill, random)
 }
 
 /// Returns a malformed body of a response, or `None` for an unknown key or version.
@@ -96,7 +96,7 @@ pub fn malformed_response(
     fill: Fill,
     random: &mut dyn FnMut() -> u32,
 ) -> Option<Malformed> {
-    grow_malformed(shapes::response(key)?, version, fill, random)
+    generate_malformed(shapes::response(key)?, version, fill, random)
 }
 
 /// Returns a malformed body of the persisted record `name`, or `None` for an unknown name or version.
@@ -106,11 +106,11 @@ pub fn malformed_record(
     fill: Fill,
     random: &mut dyn FnMut() -> u32,
 ) -> Option<Malformed> {
-    grow_malformed(shapes::record(name)?, version, fill, random)
+    generate_malformed(shapes::record(name)?, version, fill, random)
 }
 
 /// Generates the malformed body and its canonical form from the same random numbers.
-fn grow_malformed<L: Copy>(
+fn generate_malformed<L: Copy>(
     message: &MessageShape<L>,
     version: i16,
     fill: Fill,
@@ -122,13 +122,13 @@ fn grow_malformed<L: Copy>(
         drawn.push(number);
         number
     };
-    let body = grow(message, version, fill, Form::Malformed, &mut record)?;
+    let body = generate(message, version, fill, Form::Malformed, &mut record)?;
     let mut again = drawn.into_iter();
-    let meaning = grow(message, version, fill, Form::Replaced, &mut || again.next().unwrap_or_default())?;
+    let meaning = generate(message, version, fill, Form::Replaced, &mut || again.next().unwrap_or_default())?;
     Some(Malformed { body, meaning })
 }
 
-fn grow<L: Copy>(
+fn generate<L: Copy>(
     message: &MessageShape<L>,
     version: i16,
     fill: Fill,
@@ -170,15 +170,15 @@ impl Sample<'_> {
     /// Writes a length or count. `None` is null. In versions that are not flexible, the length has four bytes
     /// if `wide` is true, and two otherwise.
     fn length(&mut self, len: Option<u32>, wide: bool) {
-        let strange = self.form == Form::Malformed;
+        let is_malformed = self.form == Form::Malformed;
         match (self.flexible, wide) {
-            (true, _) => self.uvarint(len.map_or(if strange { 0x8000_0001 } else { 0 }, |len| len + 1)),
+            (true, _) => self.uvarint(len.map_or(if is_malformed { 0x8000_0001 } else { 0 }, |len| len + 1)),
             (false, true) => {
-                let null = if strange { i32::MIN } else { -1 };
+                let null = if is_malformed { i32::MIN } else { -1 };
                 self.out.extend(len.map_or(null, |len| len as i32).to_be_bytes());
             }
             (false, false) => {
-                let null = if strange { i16::MIN } else { -1 };
+                let null = if is_malformed { i16::MIN } else { -1 };
                 self.out.extend(len.map_or(null, |len| len as i16).to_be_bytes());
             }
         }

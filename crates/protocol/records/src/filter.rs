@@ -29,11 +29,11 @@ pub struct BatchFilter {
     /// One bit per record, set if the record is retained.
     kept: Vec<u64>,
     /// The first fields of a record, up to its timestamp.
-    start: Vec<u8>,
+    record_prefix: Vec<u8>,
 }
 
 impl BatchFilter {
-    /// Chooses the records to retain. `note` extracts from each record the data that the decision needs.
+    /// Chooses the records to retain. `extract` extracts from each record the data that the decision needs.
     /// `keep` receives this data for up to 64 records at once, so that their lookups can overlap, and returns
     /// a bit for each record (see [`kept_bits`]). `payload` is the batch without its header. Records of more
     /// than `limit` bytes are refused.
@@ -47,27 +47,27 @@ impl BatchFilter {
         header: &BatchHeader,
         payload: &[u8],
         limit: usize,
-        mut note: impl FnMut(&RecordView<'_>) -> T,
+        mut extract: impl FnMut(&RecordView<'_>) -> T,
         mut keep: impl FnMut(&[T]) -> u64,
     ) -> Result<FilterCounts, BatchError> {
         verify(header, payload)?;
         self.kept.clear();
-        let mut choice = FilterCounts::default();
+        let mut counts = FilterCounts::default();
         let mut group = Vec::with_capacity(GROUP);
         let mut tombstones = 0;
         let mut decide = |group: &mut Vec<T>, tombstones: u64| {
             let kept = keep(group) & (u64::MAX >> (GROUP - group.len()));
             self.kept.push(kept);
-            choice.kept += kept.count_ones() as i32;
-            choice.removed += group.len() as i32 - kept.count_ones() as i32;
-            choice.has_tombstone |= kept & tombstones != 0;
+            counts.kept += kept.count_ones() as i32;
+            counts.removed += group.len() as i32 - kept.count_ones() as i32;
+            counts.has_tombstone |= kept & tombstones != 0;
             group.clear();
         };
         let mut cursor = Cursor::new(header, payload, u64::MAX, limit)?;
         each_body(&mut cursor, limit, |base, index, body| {
             let fields = record::parse(body).map_err(|error| BatchError::Record { index, error })?;
             tombstones |= u64::from(fields.value.is_none()) << group.len();
-            group.push(note(&base.view(fields)));
+            group.push(extract(&base.view(fields)));
             if group.len() == GROUP {
                 decide(&mut group, std::mem::take(&mut tombstones));
             }
@@ -76,7 +76,7 @@ impl BatchFilter {
         if !group.is_empty() {
             decide(&mut group, tombstones);
         }
-        Ok(choice)
+        Ok(counts)
     }
 
     /// Appends a batch with the chosen records to `out`. The arguments are those of the last
@@ -121,11 +121,11 @@ impl BatchFilter {
             let delta = delta.wrapping_add(shift);
             let rest = &body[at..];
             let size = 1 + varint::size(delta) + rest.len();
-            self.start.clear();
-            varint::write(&mut self.start, size as i64);
-            self.start.push(body[0]);
-            varint::write(&mut self.start, delta);
-            encoder.write(&self.start);
+            self.record_prefix.clear();
+            varint::write(&mut self.record_prefix, size as i64);
+            self.record_prefix.push(body[0]);
+            varint::write(&mut self.record_prefix, delta);
+            encoder.write(&self.record_prefix);
             encoder.write(rest);
             Ok(())
         })?;
@@ -177,7 +177,7 @@ fn each_body(
         };
         each(base, index, cursor.take(at, len))?;
     }
-    cursor.end()
+    cursor.check_end()
 }
 
 #[cfg(test)]
@@ -221,13 +221,13 @@ mod tests {
     fn filtered(batch: &Batch, horizon: Option<i64>, keep: impl Fn(i64) -> bool) -> Batch {
         let mut filter = BatchFilter::default();
         let keep = |offsets: &[i64]| kept_bits(offsets.iter().map(|offset| keep(*offset)));
-        let choice = filter.choose(&batch.header, batch.payload(), LIMIT, |r| r.offset, keep);
-        let choice = choice.expect("reads");
+        let counts = filter.choose(&batch.header, batch.payload(), LIMIT, |r| r.offset, keep);
+        let counts = counts.expect("reads");
         let mut out = b"before".to_vec();
         let header = filter.write(&batch.header, batch.payload(), LIMIT, horizon, &mut out).expect("writes");
         let new = Batch::parse(&Bytes::from(out), 6).expect("parses");
         assert_eq!(new.verify_crc(), Ok(()));
-        assert_eq!((new.header, header.records_count), (header, choice.kept));
+        assert_eq!((new.header, header.records_count), (header, counts.kept));
         new
     }
 

@@ -21,7 +21,7 @@ pub fn record_limit() -> usize {
 
 /// Maximum size of a record that [`Entries`] keeps in memory, in bytes. Larger records are read piece by
 /// piece.
-const HOLD: usize = 256 << 10;
+const MAX_HELD_BYTES: usize = 256 << 10;
 
 /// A reader of the records of a batch. Each record is borrowed until the next call.
 ///
@@ -72,7 +72,7 @@ impl<'a> Records<'a> {
     pub fn try_next(&mut self) -> Result<Option<RecordView<'_>>, BatchError> {
         let index = self.cursor.index;
         if index == self.cursor.count {
-            return self.cursor.end().map(|()| None);
+            return self.cursor.check_end().map(|()| None);
         }
         let found = self.cursor.locate(self.limit)?;
         let is_compressed = self.cursor.is_compressed();
@@ -96,7 +96,7 @@ impl<'a> Records<'a> {
         {
             return Ok(None);
         }
-        Ok(Some(Entry::new(self.base, skip::large_record(&mut self.cursor)?)))
+        Ok(Some(Entry::new(self.base, skip::skip_large_record(&mut self.cursor)?)))
     }
 }
 
@@ -117,13 +117,13 @@ pub struct Entry {
 
 impl Entry {
     #[inline(always)]
-    fn new(base: Base, shape: skip::RecordSummary) -> Self {
+    fn new(base: Base, summary: skip::RecordSummary) -> Self {
         Self {
-            offset: base.offset(shape.offset_delta),
-            offset_delta: shape.offset_delta,
-            timestamp: base.timestamp(shape.timestamp_delta),
-            has_key: shape.has_key,
-            size: shape.size,
+            offset: base.offset(summary.offset_delta),
+            offset_delta: summary.offset_delta,
+            timestamp: base.timestamp(summary.timestamp_delta),
+            has_key: summary.has_key,
+            size: summary.size,
         }
     }
 }
@@ -159,18 +159,18 @@ impl<'a> Entries<'a> {
     pub fn try_next(&mut self) -> Result<Option<Entry>, BatchError> {
         let index = self.cursor.index;
         if index == self.cursor.count {
-            return self.cursor.end().map(|()| None);
+            return self.cursor.check_end().map(|()| None);
         }
-        let shape = match self.cursor.locate(HOLD)? {
+        let summary = match self.cursor.locate(MAX_HELD_BYTES)? {
             Some((at, len)) => {
                 let fields = record::parse(self.cursor.take(at, len));
                 fields
                     .map(|fields| skip::RecordSummary::of(&fields, len))
                     .map_err(|error| self.error(index, error))?
             }
-            None => skip::large_record(&mut self.cursor)?,
+            None => skip::skip_large_record(&mut self.cursor)?,
         };
-        Ok(Some(Entry::new(self.base, shape)))
+        Ok(Some(Entry::new(self.base, summary)))
     }
 
     /// Calls `each` with the index and entry of every remaining record. This is the fastest way to read them
@@ -182,7 +182,7 @@ impl<'a> Entries<'a> {
         loop {
             let base = self.base;
             // Reads all records that are complete in the payload or in the decompressed chunk.
-            self.cursor.whole_records(|index, fields, size| {
+            self.cursor.for_each_complete_record(|index, fields, size| {
                 each(index, Entry::new(base, skip::RecordSummary::of(fields, size)));
             })?;
             // The next record continues in the next chunk, or is malformed, or does not exist.
@@ -195,15 +195,15 @@ impl<'a> Entries<'a> {
     }
 
     /// Same as [`for_each`](Self::for_each), and also passes each record. Passes `None` for a compressed
-    /// record of more than `hold` bytes that is not in memory.
+    /// record of more than `max_held_bytes` bytes that is not in memory.
     pub(crate) fn for_each_record(
         mut self,
-        hold: usize,
+        max_held_bytes: usize,
         mut each: impl FnMut(i32, Entry, Option<&RecordView<'_>>),
     ) -> Result<(), BatchError> {
         let base = self.base;
         loop {
-            self.cursor.whole_records(|index, fields, size| {
+            self.cursor.for_each_complete_record(|index, fields, size| {
                 each(
                     index,
                     Entry::new(base, skip::RecordSummary::of(fields, size)),
@@ -212,11 +212,11 @@ impl<'a> Entries<'a> {
             })?;
             let index = self.cursor.index;
             if index == self.cursor.count {
-                return self.cursor.end();
+                return self.cursor.check_end();
             }
             // If `locate` succeeds, the record is complete in the window, and the next iteration reads it.
-            if self.cursor.locate(hold)?.is_none() {
-                each(index, Entry::new(base, skip::large_record(&mut self.cursor)?), None);
+            if self.cursor.locate(max_held_bytes)?.is_none() {
+                each(index, Entry::new(base, skip::skip_large_record(&mut self.cursor)?), None);
             }
         }
     }

@@ -34,38 +34,42 @@ impl Batch {
         &self,
         timestamp: i64,
         from: i64,
-        room: &mut ReserveMemory<'_>,
+        reserve_memory: &mut ReserveMemory<'_>,
     ) -> Result<Option<(i64, i64)>, BatchError> {
         let mut found = None;
-        let had_room = self.search(room, |entry| {
+        let had_memory = self.search(reserve_memory, |entry| {
             found = (entry.timestamp >= timestamp && entry.offset >= from)
                 .then_some((entry.offset, entry.timestamp));
             found.is_none()
         })?;
-        Ok(if had_room { found } else { Some(self.header.approximate_first_at(from)) })
+        Ok(if had_memory { found } else { Some(self.header.approximate_first_at(from)) })
     }
 
     /// Returns the largest timestamp among the records whose offset is at least `from`.
     ///
     /// # Errors
     /// As [`Batch::records`], and if a record is malformed.
-    pub fn max_timestamp_from(&self, from: i64, room: &mut ReserveMemory<'_>) -> Result<i64, BatchError> {
+    pub fn max_timestamp_from(
+        &self,
+        from: i64,
+        reserve_memory: &mut ReserveMemory<'_>,
+    ) -> Result<i64, BatchError> {
         let mut max = NO_TIMESTAMP;
-        let had_room = self.search(room, |entry| {
+        let had_memory = self.search(reserve_memory, |entry| {
             if entry.offset >= from {
                 max = max.max(entry.timestamp);
             }
             true
         })?;
-        Ok(if had_room { max } else { self.header.max_timestamp })
+        Ok(if had_memory { max } else { self.header.max_timestamp })
     }
 
-    /// Passes entries to `goes_on` until it returns false. A retry with more memory passes the same entries
-    /// again. Returns false if `room` refused the memory.
+    /// Passes entries to `visit` until it returns false. A retry with more memory passes the same entries
+    /// again. Returns false if `reserve_memory` refused the memory.
     fn search(
         &self,
-        room: &mut ReserveMemory<'_>,
-        mut goes_on: impl FnMut(Entry) -> bool,
+        reserve_memory: &mut ReserveMemory<'_>,
+        mut visit: impl FnMut(Entry) -> bool,
     ) -> Result<bool, BatchError> {
         let codec = self.compression()?;
         let window = compression::window_bytes(codec, self.payload());
@@ -74,11 +78,11 @@ impl Batch {
             if block > BLOCK_MIN || (codec == Codec::Lz4 && window > BLOCK_MIN) {
                 entries.use_own_mapping();
             }
-            while entries.try_next()?.is_some_and(&mut goes_on) {}
+            while entries.try_next()?.is_some_and(&mut visit) {}
             Ok(true)
         };
         let mut block = BLOCK_MIN;
-        while codec == Codec::None || room(block.saturating_add(self.bytes.len() + window)) {
+        while codec == Codec::None || reserve_memory(block.saturating_add(self.bytes.len() + window)) {
             match attempt(block) {
                 Err(BatchError::TooLarge { .. }) if block < usize::MAX => {
                     block = block.saturating_mul(GROWTH)

@@ -34,18 +34,18 @@ impl RecordSummary {
 
 /// Skips the next record of a compressed batch. Keeps at most one chunk in memory, and makes the same checks
 /// as [`crate::record::parse`].
-pub(crate) fn large_record(cursor: &mut Cursor<'_>) -> Result<RecordSummary, BatchError> {
+pub(crate) fn skip_large_record(cursor: &mut Cursor<'_>) -> Result<RecordSummary, BatchError> {
     let index = cursor.index;
     let Source::Stream(stream) = &mut cursor.source else {
         unreachable!("uncompressed records need no skipping");
     };
     let mut reader = Reader { stream, left: usize::MAX, index };
-    let size = reader.number(varint::read_i32)?;
+    let size = reader.read_number(varint::read_i32)?;
     reader.left = usize::try_from(size).map_err(|_| reader.error(RecordError::PastEnd))?;
     let size = reader.left;
-    let shape = reader.body(size)?;
+    let summary = reader.body(size)?;
     cursor.index += 1;
-    Ok(shape)
+    Ok(summary)
 }
 
 /// Reads the fields of one record from a stream, without passing the end of the record.
@@ -60,20 +60,20 @@ impl Reader<'_, '_> {
     fn body(&mut self, size: usize) -> Result<RecordSummary, BatchError> {
         // The fields are attributes, timestamp delta, offset delta, key, value and headers.
         self.skip(1)?;
-        let timestamp_delta = self.number(varint::read_i64)?;
-        let offset_delta = self.number(varint::read_i32)?;
-        let has_key = self.field()?;
-        self.field()?;
-        let headers = self.number(varint::read_i32)?;
+        let timestamp_delta = self.read_number(varint::read_i64)?;
+        let offset_delta = self.read_number(varint::read_i32)?;
+        let has_key = self.skip_field()?;
+        self.skip_field()?;
+        let headers = self.read_number(varint::read_i32)?;
         if usize::try_from(headers).map_or(true, |headers| headers > self.left / 2) {
             return Err(self.error(RecordError::HeaderCount));
         }
         self.stream.spend(u64::from(headers.unsigned_abs()) * HEADER_COST)?;
         for _ in 0..headers {
-            if !self.field()? {
+            if !self.skip_field()? {
                 return Err(self.error(RecordError::HeaderKey));
             }
-            self.field()?;
+            self.skip_field()?;
         }
         if self.left == 0 {
             Ok(RecordSummary { timestamp_delta, offset_delta, has_key, size })
@@ -83,8 +83,13 @@ impl Reader<'_, '_> {
     }
 
     /// Reads a number. First decompresses enough bytes for the longest possible number.
-    fn number<N>(&mut self, read: fn(&[u8], &mut usize) -> Result<N, RecordError>) -> Result<N, BatchError> {
-        while self.stream.window.bytes().len() < MAX_VARLONG.min(self.left) && self.stream.more()? {}
+    fn read_number<N>(
+        &mut self,
+        read: fn(&[u8], &mut usize) -> Result<N, RecordError>,
+    ) -> Result<N, BatchError> {
+        while self.stream.window.bytes().len() < MAX_VARLONG.min(self.left)
+            && self.stream.decompress_chunk()?
+        {}
         let bytes = self.stream.window.bytes();
         let bytes = &bytes[..bytes.len().min(self.left)];
         let mut at = 0;
@@ -95,8 +100,8 @@ impl Reader<'_, '_> {
     }
 
     /// Skips a length and that many bytes. Returns false for null.
-    fn field(&mut self) -> Result<bool, BatchError> {
-        match usize::try_from(self.number(varint::read_i32)?) {
+    fn skip_field(&mut self) -> Result<bool, BatchError> {
+        match usize::try_from(self.read_number(varint::read_i32)?) {
             Ok(len) => self.skip(len).map(|()| true),
             Err(_) => Ok(false),
         }
@@ -105,13 +110,13 @@ impl Reader<'_, '_> {
     fn skip(&mut self, mut len: usize) -> Result<(), BatchError> {
         self.left = self.left.checked_sub(len).ok_or_else(|| self.error(RecordError::PastEnd))?;
         loop {
-            let there = self.stream.window.bytes().len().min(len);
-            self.stream.window.consume(there);
-            len -= there;
+            let available = self.stream.window.bytes().len().min(len);
+            self.stream.window.consume(available);
+            len -= available;
             if len == 0 {
                 return Ok(());
             }
-            if !self.stream.more()? {
+            if !self.stream.decompress_chunk()? {
                 return Err(self.error(RecordError::PastEnd));
             }
         }

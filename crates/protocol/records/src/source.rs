@@ -35,7 +35,7 @@ pub(crate) struct Stream<'a> {
 
 impl Stream<'_> {
     /// Decompresses the next chunk into the window. Returns false at the end of the payload.
-    pub(crate) fn more(&mut self) -> Result<bool, BatchError> {
+    pub(crate) fn decompress_chunk(&mut self) -> Result<bool, BatchError> {
         self.window.compact();
         let before = self.window.bytes().len();
         let more = self.decoder.fill(&mut self.window).map_err(|error| self.error(error))?;
@@ -116,10 +116,10 @@ impl<'a> Cursor<'a> {
     }
 
     /// Checks that no bytes follow the last record.
-    pub(crate) fn end(&mut self) -> Result<(), BatchError> {
+    pub(crate) fn check_end(&mut self) -> Result<(), BatchError> {
         let trailing = match &mut self.source {
             Source::Plain(rest) => !rest.is_empty(),
-            Source::Stream(stream) => !stream.window.bytes().is_empty() || stream.more()?,
+            Source::Stream(stream) => !stream.window.bytes().is_empty() || stream.decompress_chunk()?,
         };
         if trailing { Err(BatchError::TrailingBytes { announced: self.count }) } else { Ok(()) }
     }
@@ -135,9 +135,9 @@ impl<'a> Cursor<'a> {
     }
 
     /// Finds the next record without parsing it. Returns position and length of its body in the window or
-    /// payload. Returns `None` for a compressed record of more than `hold` bytes.
+    /// payload. Returns `None` for a compressed record of more than `max_held_bytes` bytes.
     #[inline]
-    pub(crate) fn locate(&mut self, hold: usize) -> Result<Option<(usize, usize)>, BatchError> {
+    pub(crate) fn locate(&mut self, max_held_bytes: usize) -> Result<Option<(usize, usize)>, BatchError> {
         match &mut self.source {
             Source::Plain(rest) => {
                 let mut at = 0;
@@ -148,13 +148,13 @@ impl<'a> Cursor<'a> {
                     Err(error) => Err(self.record_error(error)),
                 }
             }
-            Source::Stream(_) => self.locate_in_stream(hold),
+            Source::Stream(_) => self.locate_in_stream(max_held_bytes),
         }
     }
 
     /// Decompresses chunks until the window holds the whole next record, or its length is known to exceed
-    /// `hold`.
-    fn locate_in_stream(&mut self, hold: usize) -> Result<Option<(usize, usize)>, BatchError> {
+    /// `max_held_bytes`.
+    fn locate_in_stream(&mut self, max_held_bytes: usize) -> Result<Option<(usize, usize)>, BatchError> {
         loop {
             let Source::Stream(stream) = &mut self.source else {
                 unreachable!("the caller has checked the source")
@@ -163,10 +163,10 @@ impl<'a> Cursor<'a> {
             let mut at = 0;
             match varint::read_i32(bytes, &mut at).map(usize::try_from) {
                 Ok(Ok(len)) if len <= bytes.len() - at => return Ok(Some((at, len))),
-                Ok(Ok(len)) if len > hold => return Ok(None),
+                Ok(Ok(len)) if len > max_held_bytes => return Ok(None),
                 Ok(Ok(_)) | Err(RecordError::PastEnd) => {
                     let empty = bytes.is_empty();
-                    if !stream.more()? {
+                    if !stream.decompress_chunk()? {
                         return Err(if empty {
                             self.too_few()
                         } else {
@@ -185,7 +185,7 @@ impl<'a> Cursor<'a> {
     /// # Errors
     /// [`BatchError::Record`]. Stops before an incomplete record, without an error.
     #[inline]
-    pub(crate) fn whole_records(
+    pub(crate) fn for_each_complete_record(
         &mut self,
         mut each: impl FnMut(i32, &Fields<'_>, usize),
     ) -> Result<(), BatchError> {

@@ -50,7 +50,7 @@ pub struct OtherBroker {
     /// network partition.
     pub has_ended: bool,
     /// Time of its last response to a fetcher. `None` if this broker follows none of its partitions.
-    pub fetched: Option<Millis>,
+    pub last_fetch_response: Option<Millis>,
 }
 
 /// Reason why a broker without a session fences itself.
@@ -99,7 +99,7 @@ pub struct Connectivity {
     /// Age of the session's last renewal, without the pauses of this process.
     unconfirmed_ms: i64,
     last_tick: Millis,
-    watched: BTreeMap<NodeId, MonitoredBroker>,
+    monitored: BTreeMap<NodeId, MonitoredBroker>,
     /// The first evidence, since heartbeats began to fail, that the cluster continues without this broker.
     fence_evidence: Option<SelfFenceReason>,
     /// The other voters of the quorum. `None` unless this node is a voter.
@@ -122,17 +122,17 @@ impl Connectivity {
             is_unreachable: false,
             unconfirmed_ms: 0,
             last_tick: now,
-            watched: BTreeMap::new(),
+            monitored: BTreeMap::new(),
             fence_evidence: None,
             other_voters: None,
         }
     }
 
     /// Processes the response to a heartbeat that was sent at `sent`.
-    pub fn heartbeat_answered(&mut self, sent: Millis, now: Millis, answer: &BrokerHeartbeatResponse) {
-        match ErrorCode(answer.error_code) {
-            ErrorCode::NONE if !answer.is_fenced => {
-                let grant = answer.unknown_tagged_fields.get(&CONNECTIVITY_TAG);
+    pub fn on_heartbeat_response(&mut self, sent: Millis, now: Millis, response: &BrokerHeartbeatResponse) {
+        match ErrorCode(response.error_code) {
+            ErrorCode::NONE if !response.is_fenced => {
+                let grant = response.unknown_tagged_fields.get(&CONNECTIVITY_TAG);
                 self.renew(sent, now, grant.and_then(|field| SessionGrant::decode(field)));
             }
             // If another process has taken over the broker id, that id is not fenced, so no probe would
@@ -215,34 +215,40 @@ impl Connectivity {
             epoch: broker.epoch,
             is_fenced: broker.fenced,
             has_ended: has_ended(broker.id, broker.epoch),
-            fetched: fetched(broker.id),
+            last_fetch_response: fetched(broker.id),
         });
         let due = self.tick(now, image.position.offset, &others.collect::<Vec<_>>());
         if is_only_others_unfenced(node, image.alive_brokers().map(|broker| broker.id).collect()) {
-            self.seen_fenced(node);
+            self.record_fenced_by(node);
         }
         due
     }
 
     /// Advances the session's age and the silence of the other brokers. Returns the brokers to probe.
     fn tick(&mut self, now: Millis, offset: Offset, others: &[OtherBroker]) -> Vec<NodeId> {
-        let passed = now.since(std::mem::replace(&mut self.last_tick, now)).clamp(0, self.settings.tick_ms);
-        self.age_session(now, offset, passed);
-        let leaders = self.watched.values().filter(|one| one.broker.fetched.is_some());
-        let suspicion = leaders.map(|one| one.silent_ms + passed).max().filter(|ms| *ms > self.suspect_ms());
-        let watch = |it: &OtherBroker| Some((it.id, self.watch(it, now, passed, suspicion)?));
-        self.watched = others.iter().filter_map(watch).collect();
-        let is_due = |one: &&MonitoredBroker| {
-            self.heartbeats_are_failing() || (!one.broker.is_fenced && one.silent_ms >= self.suspect_ms())
+        let elapsed_ms =
+            now.since(std::mem::replace(&mut self.last_tick, now)).clamp(0, self.settings.tick_ms);
+        self.age_session(now, offset, elapsed_ms);
+        let leaders =
+            self.monitored.values().filter(|monitored| monitored.broker.last_fetch_response.is_some());
+        let suspect_silent_ms = leaders
+            .map(|monitored| monitored.silent_ms + elapsed_ms)
+            .max()
+            .filter(|ms| *ms > self.suspect_ms());
+        let watch = |it: &OtherBroker| Some((it.id, self.watch(it, now, elapsed_ms, suspect_silent_ms)?));
+        self.monitored = others.iter().filter_map(watch).collect();
+        let is_due = |monitored: &&MonitoredBroker| {
+            self.heartbeats_are_failing()
+                || (!monitored.broker.is_fenced && monitored.silent_ms >= self.suspect_ms())
         };
-        self.watched.values().filter(is_due).map(|one| one.broker.id).collect()
+        self.monitored.values().filter(is_due).map(|monitored| monitored.broker.id).collect()
     }
 
-    /// Adds `passed` ms to the session's age, and updates the evidence for self-fencing. A renewal counts
+    /// Adds `elapsed_ms` ms to the session's age, and updates the evidence for self-fencing. A renewal counts
     /// only once the image at `offset` has the changes that this broker has missed.
-    fn age_session(&mut self, now: Millis, offset: Offset, passed: i64) {
+    fn age_session(&mut self, now: Millis, offset: Offset, elapsed_ms: i64) {
         let had_lapsed = self.has_lapsed();
-        self.unconfirmed_ms += passed;
+        self.unconfirmed_ms += elapsed_ms;
         if offset >= self.needed_offset {
             self.unconfirmed_ms = self.unconfirmed_ms.min(self.renewed.map_or(0, |at| now.since(at)));
         }
@@ -254,42 +260,47 @@ impl Connectivity {
         if had_lapsed && !self.has_lapsed() {
             // This broker was isolated itself, so it must not count that time as silence of the others.
             let limit = self.suspect_ms();
-            self.watched.values_mut().for_each(|one| one.silent_ms = one.silent_ms.min(limit));
+            self.monitored
+                .values_mut()
+                .for_each(|monitored| monitored.silent_ms = monitored.silent_ms.min(limit));
         }
     }
 
     /// Returns the next monitoring state of another broker. `None` if no response is expected from it.
     ///
-    /// `suspicion` is the time in ms for which a suspected leader has been silent. Its possible successors
-    /// are then probed too, because a handover would not help if they are just as silent, for example because
-    /// all handshakes are slow.
+    /// `suspect_silent_ms` is the time in ms for which a suspected leader has been silent. Its possible
+    /// successors are then probed too, because a handover would not help if they are just as silent, for
+    /// example because all handshakes are slow.
     fn watch(
         &self,
         broker: &OtherBroker,
         now: Millis,
-        passed: i64,
-        suspicion: Option<i64>,
+        elapsed_ms: i64,
+        suspect_silent_ms: Option<i64>,
     ) -> Option<MonitoredBroker> {
-        let known = self.watched.get(&broker.id);
+        let previous = self.monitored.get(&broker.id);
         // A dead broker would have been fenced by now, so the link to this one is broken. A restart does not
         // fix that, so its state is kept across broker epochs.
         let is_isolated =
-            !self.has_lapsed() && known.is_some_and(|it| it.silent_ms >= 2 * self.settings.session_ms);
-        let known = known.filter(|known| {
-            is_isolated || (known.broker.epoch == broker.epoch && known.broker.is_fenced == broker.is_fenced)
+            !self.has_lapsed() && previous.is_some_and(|it| it.silent_ms >= 2 * self.settings.session_ms);
+        let previous = previous.filter(|previous| {
+            is_isolated
+                || (previous.broker.epoch == broker.epoch && previous.broker.is_fenced == broker.is_fenced)
         });
-        let silent_ms = match known {
-            Some(known) => known.silent_ms + passed,
+        let silent_ms = match previous {
+            Some(previous) => previous.silent_ms + elapsed_ms,
             // The network partition that has stopped the heartbeats has probably made this broker unreachable
             // too.
             None if self.heartbeats_are_failing() => self.settings.session_ms / 2,
-            None if broker.fetched.is_none() => suspicion.map_or(0, |ms| ms.min(self.suspect_ms() + passed)),
+            None if broker.last_fetch_response.is_none() => {
+                suspect_silent_ms.map_or(0, |ms| ms.min(self.suspect_ms() + elapsed_ms))
+            }
             None => 0,
         };
         // After a network partition, a fetch response is not enough, because only a probe reveals whether
         // this broker was fenced in the meantime.
         let needs_probe = self.has_lapsed() && silent_ms >= self.settings.session_ms;
-        let silent_ms = match broker.fetched {
+        let silent_ms = match broker.last_fetch_response {
             Some(at) if !needs_probe => silent_ms.min(now.since(at)),
             _ => silent_ms,
         };
@@ -299,23 +310,25 @@ impl Connectivity {
         } else {
             // A silent broker is still monitored after it has lost its leaderships, so that it is not elected
             // again.
-            let is_asked = self.heartbeats_are_failing() || broker.fetched.is_some() || suspicion.is_some();
+            let is_asked = self.heartbeats_are_failing()
+                || broker.last_fetch_response.is_some()
+                || suspect_silent_ms.is_some();
             is_asked || silent_ms >= self.suspect_ms()
         };
         is_watched.then_some(MonitoredBroker { broker: *broker, silent_ms })
     }
 
     /// Records that a broker has responded to a probe.
-    pub fn answered(&mut self, id: NodeId) {
-        if let Some(one) = self.watched.get_mut(&id) {
-            one.silent_ms = 0;
+    pub fn on_probe_response(&mut self, id: NodeId) {
+        if let Some(monitored) = self.monitored.get_mut(&id) {
+            monitored.silent_ms = 0;
         }
     }
 
-    /// Records that the metadata of the broker `witness` shows this broker as fenced, and another one as
+    /// Records that the metadata of the broker `reporter` shows this broker as fenced, and another one as
     /// unfenced. That metadata must not be older than this broker's image.
-    pub fn seen_fenced(&mut self, witness: NodeId) {
-        self.fence_evidence.get_or_insert(SelfFenceReason::Fenced(witness));
+    pub fn record_fenced_by(&mut self, reporter: NodeId) {
+        self.fence_evidence.get_or_insert(SelfFenceReason::Fenced(reporter));
     }
 
     /// Sets the voters of the quorum, as the controller on this `node` knows them.
@@ -328,9 +341,10 @@ impl Connectivity {
     /// then includes one of them, so their metadata would show it if this broker had been fenced.
     fn reaches_half_of_voters(&self) -> bool {
         let Some(others) = &self.other_voters else { return false };
-        let answers =
-            |one: &&MonitoredBroker| !one.broker.is_fenced && one.silent_ms < self.settings.session_ms;
-        let reached = others.iter().filter_map(|id| self.watched.get(id)).filter(answers).count() + 1;
+        let answers = |monitored: &&MonitoredBroker| {
+            !monitored.broker.is_fenced && monitored.silent_ms < self.settings.session_ms
+        };
+        let reached = others.iter().filter_map(|id| self.monitored.get(id)).filter(answers).count() + 1;
         2 * reached > others.len()
     }
 
@@ -340,9 +354,12 @@ impl Connectivity {
         if !self.has_lapsed() {
             return None;
         }
-        let running = self.watched.values().filter(|one| !one.broker.is_fenced && !one.broker.has_ended);
+        let running = self
+            .monitored
+            .values()
+            .filter(|monitored| !monitored.broker.is_fenced && !monitored.broker.has_ended);
         let all = running.clone().count() + 1;
-        let silent = running.filter(|one| one.silent_ms >= self.settings.session_ms).count();
+        let silent = running.filter(|monitored| monitored.silent_ms >= self.settings.session_ms).count();
         let may_be_replaced = 2 * silent >= all && !self.reaches_half_of_voters();
         self.fence_evidence.or(may_be_replaced.then_some(SelfFenceReason::Minority { silent, all }))
     }
@@ -355,9 +372,14 @@ impl Connectivity {
         // lagging.
         let limit =
             explicit_lag_ms.map_or(session_ms, |lag| (lag / 2).max(session_ms * 2 / 3).min(session_ms));
-        let is_reported = |one: &&MonitoredBroker| one.silent_ms >= limit && !self.has_lapsed();
+        let is_reported = |monitored: &&MonitoredBroker| monitored.silent_ms >= limit && !self.has_lapsed();
         ReachabilityReport {
-            unreachable: self.watched.values().filter(is_reported).map(|one| one.broker.id).collect(),
+            unreachable: self
+                .monitored
+                .values()
+                .filter(is_reported)
+                .map(|monitored| monitored.broker.id)
+                .collect(),
             keeps_followers: explicit_lag_ms.is_some(),
             unreplicated: self.is_unreachable.then(BTreeSet::new),
         }

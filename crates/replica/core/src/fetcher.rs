@@ -153,7 +153,7 @@ pub struct FetcherCore {
     /// True if a partition that is missing from the current request has become ready, and justifies
     /// interrupting the long poll.
     wants_interrupt: bool,
-    interrupted: Millis,
+    last_interrupt: Millis,
     last_request: Millis,
     last_response: Millis,
 }
@@ -176,7 +176,7 @@ impl FetcherCore {
             wait_until: None,
             failures: 0,
             wants_interrupt: false,
-            interrupted: Millis(i64::MIN / 2),
+            last_interrupt: Millis(i64::MIN / 2),
             last_request: Millis(i64::MIN / 2),
             last_response: Millis(i64::MIN / 2),
         }
@@ -202,13 +202,13 @@ impl FetcherCore {
     /// Follows a partition from `position` on. Replaces its earlier state.
     pub fn assign(&mut self, key: TopicPartitionId, leader_epoch: LeaderEpoch, position: LogPosition) {
         self.remove(&key);
-        // `Failed` is in none of the per-stage indexes, so `enter` has nothing to remove.
+        // `Failed` is in none of the per-stage indexes, so `set_stage` has nothing to remove.
         let stage = Stage::Failed;
         self.partitions.insert(key, FetchedPartition { leader_epoch, position, stage, failures: 0, lag: -1 });
-        self.enter(key, Stage::Ready);
+        self.set_stage(key, Stage::Ready);
     }
 
-    fn needs_sync(&mut self, key: TopicPartitionId) {
+    fn mark_unsynced(&mut self, key: TopicPartitionId) {
         if let Some(unsynced) = &mut self.unsynced {
             unsynced.insert(key);
         }
@@ -222,7 +222,7 @@ impl FetcherCore {
     /// Stops following a partition.
     pub fn remove(&mut self, key: &TopicPartitionId) {
         if self.partitions.contains_key(key) {
-            self.enter(*key, Stage::Failed);
+            self.set_stage(*key, Stage::Failed);
             self.partitions.remove(key);
             self.backlog.forget(key);
         }
@@ -237,7 +237,7 @@ impl FetcherCore {
 
     /// Moves a partition to `stage`, and updates the per-stage indexes and the fetch session. Entering
     /// [`Stage::Failed`] removes the partition from all indexes.
-    fn enter(&mut self, key: TopicPartitionId, stage: Stage) {
+    fn set_stage(&mut self, key: TopicPartitionId, stage: Stage) {
         let Some(partition) = self.partitions.get_mut(&key) else { return };
         match partition.stage {
             Stage::Ready => self.ready -= 1,
@@ -256,13 +256,15 @@ impl FetcherCore {
         // A partition whose throttling ends waits for the next request instead of interrupting the current
         // one. So does a partition whose append has finished, because a request that leaves it out is
         // answered without waiting.
-        let patient = matches!(partition.stage, Stage::Paused(_, PauseReason::Throttled) | Stage::Appending);
+        let waits_for_next_request =
+            matches!(partition.stage, Stage::Paused(_, PauseReason::Throttled) | Stage::Appending);
         partition.stage = stage;
         match stage {
             Stage::Ready => {
                 self.ready += 1;
-                self.wants_interrupt |= partition.failures < MAX_INTERRUPTING_FAILURES && !patient;
-                self.needs_sync(key);
+                self.wants_interrupt |=
+                    partition.failures < MAX_INTERRUPTING_FAILURES && !waits_for_next_request;
+                self.mark_unsynced(key);
             }
             Stage::OutOfRange => {
                 self.out_of_range.insert(key);
@@ -283,7 +285,7 @@ impl FetcherCore {
         {
             let out_of_range =
                 matches!(self.partitions[&key].stage, Stage::Paused(_, PauseReason::OutOfRange));
-            self.enter(key, if out_of_range { Stage::OutOfRange } else { Stage::Ready });
+            self.set_stage(key, if out_of_range { Stage::OutOfRange } else { Stage::Ready });
         }
     }
 
@@ -294,7 +296,7 @@ impl FetcherCore {
         let lagging = self.partitions.iter().filter(|(_, one)| one.stage == Stage::Ready && one.lag != 0);
         let throttled: Vec<_> = lagging.map(|(key, _)| *key).filter(|key| is_throttled(key)).collect();
         for key in throttled {
-            self.enter(key, Stage::Paused(now.plus(THROTTLE_MS), PauseReason::Throttled));
+            self.set_stage(key, Stage::Paused(now.plus(THROTTLE_MS), PauseReason::Throttled));
         }
     }
 
@@ -353,17 +355,22 @@ impl FetcherCore {
         let is_ahead = !self.unawaited_appends.is_empty();
         // The following request waits for these appends, so that at most two responses are in memory.
         self.awaited_appends.append(&mut self.unawaited_appends);
-        SessionRequest { partition_max_bytes, max_bytes: self.limits.response(), is_ahead, ..request }
+        SessionRequest { partition_max_bytes, max_bytes: self.limits.response_limit(), is_ahead, ..request }
     }
 
     /// Records how many bytes a response had for each partition with records. Returns true if the caller
     /// should pass them to other tasks for appending, after calling [`hand_over`](Self::hand_over).
-    pub fn received(
+    pub fn record_response_sizes(
         &mut self,
         sizes: &[(TopicPartitionId, usize)],
         is_throttled: impl Fn(&TopicPartitionId) -> bool,
     ) -> bool {
-        self.backlog.note(&self.limits, sizes, self.last_response.since(self.last_request), is_throttled);
+        self.backlog.record_response(
+            &self.limits,
+            sizes,
+            self.last_response.since(self.last_request),
+            is_throttled,
+        );
         let is_large = sizes.iter().map(|(_, bytes)| bytes).sum::<usize>() >= MIN_PARALLEL_APPEND_BYTES;
         is_large && (self.fetches_ahead() || self.limits.appenders.min(sizes.len()) > 1)
     }
@@ -381,7 +388,7 @@ impl FetcherCore {
         if self.in_epoch(key, leader_epoch).is_none() {
             return false;
         }
-        self.enter(*key, Stage::Appending);
+        self.set_stage(*key, Stage::Appending);
         let is_awaited = !(self.fetches_ahead() && self.backlog.contains(key));
         (if is_awaited { &mut self.awaited_appends } else { &mut self.unawaited_appends }).insert(*key);
         is_awaited
@@ -396,7 +403,7 @@ impl FetcherCore {
     /// if no partition is waiting to be added.
     pub fn interrupt_at(&mut self, now: Millis) -> Option<Millis> {
         self.resume(now);
-        let earliest = self.interrupted.plus(INTERRUPT_MS).max(now);
+        let earliest = self.last_interrupt.plus(INTERRUPT_MS).max(now);
         if self.wants_interrupt {
             return Some(earliest);
         }
@@ -409,8 +416,8 @@ impl FetcherCore {
     }
 
     /// Records that the current long poll was interrupted.
-    pub fn interrupted(&mut self, now: Millis) {
-        self.interrupted = now;
+    pub fn on_interrupted(&mut self, now: Millis) {
+        self.last_interrupt = now;
         self.session.reset();
     }
 
@@ -426,12 +433,12 @@ impl FetcherCore {
     }
 
     /// Processes the session fields of a response. False if its partitions must be ignored.
-    pub fn answered(&mut self, now: Millis, error: ErrorCode, session_id: i32) -> bool {
+    pub fn on_response(&mut self, now: Millis, error: ErrorCode, session_id: i32) -> bool {
         self.last_response = now;
         if !self.session.is_in_flight() {
             return false;
         }
-        let valid = self.session.answered(error, session_id);
+        let valid = self.session.on_response(error, session_id);
         if valid {
             self.failures = 0;
         } else {
@@ -458,7 +465,7 @@ impl FetcherCore {
             matches!(error, ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
         match error {
             ErrorCode::NONE => return ResponseAction::Apply(sent),
-            _ if is_outside && partition.failures == 0 => self.enter(*key, Stage::OutOfRange),
+            _ if is_outside && partition.failures == 0 => self.set_stage(*key, Stage::OutOfRange),
             _ => self.pause(key, is_outside, now),
         }
         ResponseAction::Ignore
@@ -473,7 +480,7 @@ impl FetcherCore {
         let until = now.plus(self.backoff.wait_ms(failures));
         let reason = if out_of_range { PauseReason::OutOfRange } else { PauseReason::Error };
         self.session.request_offsets_again(*key);
-        self.enter(*key, Stage::Paused(until, reason));
+        self.set_stage(*key, Stage::Paused(until, reason));
     }
 
     /// Pauses a partition whose response could not be applied, or only in part. The backoff is reset only if
@@ -494,20 +501,25 @@ impl FetcherCore {
     }
 
     /// Stops fetching a partition until it is assigned again, because its disk has failed.
-    pub fn failed(&mut self, key: &TopicPartitionId) {
-        self.enter(*key, Stage::Failed);
+    pub fn mark_failed(&mut self, key: &TopicPartitionId) {
+        self.set_stage(*key, Stage::Failed);
     }
 
     /// Records the replica's position after it has applied a response from this leader epoch.
-    pub fn progressed(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch, position: LogPosition) {
+    pub fn record_progress(
+        &mut self,
+        key: &TopicPartitionId,
+        leader_epoch: LeaderEpoch,
+        position: LogPosition,
+    ) {
         let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
         partition.failures = 0;
         let before = partition.move_to(position);
         if partition.stage != Stage::Ready {
-            self.enter(*key, Stage::Ready);
+            self.set_stage(*key, Stage::Ready);
         } else if before != partition.position {
             self.session.touch(*key);
-            self.needs_sync(*key);
+            self.mark_unsynced(*key);
         }
         if position.log_end < before.log_end {
             self.session.request_offsets_again(*key);
@@ -516,7 +528,7 @@ impl FetcherCore {
 
     /// Records the replica's position after a response has told it to truncate. Returns true if the log end
     /// has changed.
-    pub fn truncated(
+    pub fn on_truncated(
         &mut self,
         key: &TopicPartitionId,
         sent: &PartitionFetch,
@@ -525,7 +537,7 @@ impl FetcherCore {
     ) -> bool {
         let has_moved = to.log_end != sent.offset;
         if has_moved {
-            self.progressed(key, sent.leader_epoch, to);
+            self.record_progress(key, sent.leader_epoch, to);
         } else {
             // An immediate retry would get the same response.
             self.apply_failed(key, sent.leader_epoch, to, now);
@@ -557,7 +569,7 @@ impl FetcherCore {
             return self.pause(key, false, now);
         }
         partition.position = position;
-        self.enter(*key, Stage::Ready);
+        self.set_stage(*key, Stage::Ready);
     }
 
     /// Returns the partition, unless it has since been assigned with another leader epoch.

@@ -47,7 +47,7 @@ enum State {
 #[derive(Clone, Debug)]
 pub struct Partition {
     node: NodeId,
-    rules: PartitionSettings,
+    settings: PartitionSettings,
     state: State,
     log_start: Offset,
     /// First offset on disk. Records from the log start to this offset are only in remote storage.
@@ -75,7 +75,7 @@ impl Partition {
     /// the checkpoint.
     pub fn new(
         node: NodeId,
-        rules: PartitionSettings,
+        settings: PartitionSettings,
         (log_start, log_end): (Offset, Offset),
         high_watermark: Offset,
         epochs: LeaderEpochs,
@@ -85,7 +85,7 @@ impl Partition {
         let state = State::Follower { leader: NO_LEADER, leader_epoch: -1 };
         let mut partition = Self {
             node,
-            rules,
+            settings,
             state,
             log_start,
             local_start: log_start,
@@ -100,19 +100,19 @@ impl Partition {
             matched_end: 0,
             loss: None,
         };
-        partition.high_watermark_moved(high_watermark);
+        partition.on_high_watermark_moved(high_watermark);
         partition
     }
 
     /// Replaces the producer state by one that was rebuilt from the log.
     pub fn set_producers(&mut self, producers: ProducerTable) {
         self.producers = producers.into();
-        self.high_watermark_moved(self.high_watermark);
+        self.on_high_watermark_moved(self.high_watermark);
     }
 
-    fn high_watermark_moved(&mut self, high_watermark: Offset) {
+    fn on_high_watermark_moved(&mut self, high_watermark: Offset) {
         if let Some(producers) = self.producers.get_mut() {
-            producers.high_watermark_moved(high_watermark);
+            producers.on_high_watermark_moved(high_watermark);
         }
     }
 
@@ -134,7 +134,7 @@ impl Partition {
             return Err(AppendRefusal::NotEnoughReplicas { in_sync, required });
         }
         let placed = BatchInfo { base_offset: self.log_end, ..*batch };
-        let verdict = self.producers.get().check(&placed, origin).or_else(|refusal| {
+        let decision = self.producers.get().check(&placed, origin).or_else(|refusal| {
             // A refused batch may be the retry of one from an earlier leader epoch. After a truncation,
             // however, the log may no longer contain that batch.
             if leader.has_truncated {
@@ -142,7 +142,7 @@ impl Partition {
             }
             leader.earlier_term_batches.get().find_older_duplicate(batch, refusal).ok_or(refusal)
         });
-        Ok(match verdict? {
+        Ok(match decision? {
             AppendDecision::Append
                 if batch.transactional && !batch.control && !self.is_in_transaction(batch) =>
             {
@@ -160,14 +160,16 @@ impl Partition {
     /// Begins a verification if this leader has no data of the producer's transaction yet. The transaction's
     /// coordinator must then confirm that the partition is part of the transaction, before the batch is
     /// appended.
-    pub fn verify(&mut self, producer: ProducerId, epoch: ProducerEpoch) -> Option<u64> {
+    pub fn begin_verification(&mut self, producer: ProducerId, epoch: ProducerEpoch) -> Option<u64> {
         let is_new = self.leader().is_some() && !self.has_open_transaction(producer, epoch);
         is_new.then(|| self.verifications.get_or_allocate().begin(producer, epoch))
     }
 
     fn has_open_transaction(&self, producer: ProducerId, epoch: ProducerEpoch) -> bool {
-        let known = self.producers.get().get(producer);
-        known.is_some_and(|known| known.transaction_start().is_some() && known.epoch() == epoch)
+        let producer_state = self.producers.get().get(producer);
+        producer_state.is_some_and(|producer_state| {
+            producer_state.transaction_start().is_some() && producer_state.epoch() == epoch
+        })
     }
 
     /// True if the batch may be appended. As in Kafka, a transactional batch without a producer id needs no
@@ -183,17 +185,17 @@ impl Partition {
     /// have led the partition.
     pub fn epoch_if_no_appends(&self, producer: ProducerId) -> Option<LeaderEpoch> {
         let leader = self.leader()?;
-        let last = self.producers.get().get(producer).and_then(|known| known.last_offset());
+        let last = self.producers.get().get(producer).and_then(|producer_state| producer_state.last_offset());
         let (epoch, start) = self.epochs.latest()?;
         // This applies even in epoch 0, because leadership may have moved away and back before this broker
         // learns of it.
-        let led_by_others = epoch == leader.leader_epoch && !leader.remotes.is_empty();
+        let led_by_others = epoch == leader.leader_epoch && !leader.followers.is_empty();
         (led_by_others && last.is_none_or(|last| last < start)).then_some(epoch)
     }
 
     /// Records that `batch` of `origin` was appended. `end` is present if the batch ends a transaction.
     /// `wall` is the wall clock.
-    pub fn appended(
+    pub fn on_appended(
         &mut self,
         (now, wall): (Millis, Millis),
         batch: &BatchInfo,
@@ -205,10 +207,10 @@ impl Partition {
         // Before a producer's first append in this epoch, save its batches for duplicate detection.
         if origin.is_client()
             && self.epoch_if_no_appends(batch.producer_id).is_some()
-            && let Some(known) = self.producers.get().get(batch.producer_id)
+            && let Some(producer_state) = self.producers.get().get(batch.producer_id)
             && let State::Leader(leader) = &mut self.state
         {
-            leader.earlier_term_batches.get_or_allocate().insert(batch.producer_id, &known);
+            leader.earlier_term_batches.get_or_allocate().insert(batch.producer_id, &producer_state);
         }
         match end {
             Some(end) => {
@@ -229,7 +231,7 @@ impl Partition {
 
     /// Records that a follower has appended a batch of its leader. `epoch` is the batch's leader epoch, and
     /// `wall` is the wall-clock time from which its producer counts as idle.
-    pub fn replicated(
+    pub fn on_replicated(
         &mut self,
         wall: Millis,
         batch: &BatchInfo,
@@ -240,7 +242,7 @@ impl Partition {
         assert!(matches!(self.state, State::Follower { .. }), "only followers append batches of a leader");
         self.epochs.assign(epoch, batch.base_offset);
         // Only a leader uses the monotonic time, to advance its high watermark.
-        self.appended((Millis(0), wall), batch, Origin::Replication, end, out);
+        self.on_appended((Millis(0), wall), batch, Origin::Replication, end, out);
     }
 
     /// Handles an event that has no method of its own.
@@ -249,64 +251,64 @@ impl Partition {
             Event::BecomePendingLeader { leader_epoch, recovering } => {
                 self.become_pending_leader(leader_epoch, recovering, out)
             }
-            Event::BehindRemote(head) => self.behind_remote(head, out),
-            Event::RestoredFromBackup { log_start } => self.restored(log_start, out),
+            Event::BehindRemote(prefix) => self.on_behind_remote(prefix, out),
+            Event::RestoredFromBackup { log_start } => self.on_restored(log_start, out),
             Event::Lead(term) => self.lead(now, term, out),
             Event::Follow { leader, leader_epoch } => self.follow(leader, leader_epoch, out),
-            Event::SettingsChanged(rules) => {
-                self.rules = rules;
+            Event::SettingsChanged(settings) => {
+                self.settings = settings;
                 self.drop_unused_epoch(out);
                 self.publish_if_advanced(now, out);
             }
             Event::Brokers(brokers) => {
                 if let State::Leader(leader) = &mut self.state {
-                    leader.brokers_changed(brokers);
+                    leader.set_brokers(brokers);
                     self.publish_if_advanced(now, out);
                 }
             }
-            Event::FollowerFetched(fetch) => self.follower_fetched(now, &fetch, out),
+            Event::FollowerFetched(fetch) => self.on_follower_fetch(now, &fetch, out),
             Event::IsrAnswered { proposal, answer } => {
                 if let State::Leader(leader) = &mut self.state {
-                    leader.answered(&proposal, answer);
+                    leader.on_isr_response(&proposal, answer);
                     self.publish_if_advanced(now, out);
                 }
             }
             Event::Scrubbed { leader_epoch } => {
                 if let State::Leader(leader) = &mut self.state {
-                    out.propose_isr = leader.scrubbed(leader_epoch, self.log_end);
+                    out.propose_isr = leader.on_scrub_finished(leader_epoch, self.log_end);
                 }
             }
-            Event::LeaderAnswered { log_start } => self.leader_answered(log_start, out),
+            Event::LeaderAnswered { log_start } => self.on_leader_response(log_start, out),
             Event::Resync => self.begin_resync(out),
             Event::LeaderProgress { high_watermark, log_start } => {
-                self.leader_progress(high_watermark, log_start, out)
+                self.on_leader_progress(high_watermark, log_start, out)
             }
-            Event::Diverged(end) => self.diverged(end, out),
+            Event::Diverged(end) => self.on_diverged(end, out),
             Event::OutOfRange { leader_start, leader_end } => {
-                self.out_of_range(leader_start, leader_end, out)
+                self.on_out_of_range(leader_start, leader_end, out)
             }
-            Event::Truncated { end, producers } => self.truncated(end, *producers, out),
+            Event::Truncated { end, producers } => self.on_truncated(end, *producers, out),
             Event::TruncatedFully { at } => self.on_log_reset(at, out),
-            Event::LogStartMoved { to } => self.log_start_moved(to, out),
-            Event::Offloaded { to } => self.local_start_moved(to, out),
-            Event::MovedToRemote(head) => self.moved_to_remote(head, out),
-            Event::StartedFrom(head) => self.started_from(*head, out),
+            Event::LogStartMoved { to } => self.on_log_start_moved(to, out),
+            Event::Offloaded { to } => self.on_local_start_moved(to, out),
+            Event::MovedToRemote(prefix) => self.on_moved_to_remote(prefix, out),
+            Event::StartedFrom(prefix) => self.on_started_from(*prefix, out),
         }
     }
 
     /// Returns the time at which [`on_deadline`](Self::on_deadline) must be called. Returns `None` if this is
     /// the only replica.
     pub fn deadline(&self) -> Option<Millis> {
-        self.leader()?.deadline(self.rules.replica_lag_time_max_ms)
+        self.leader()?.deadline(self.settings.replica_lag_time_max_ms)
     }
 
     /// If a check is due, stops waiting for lagging replicas, and proposes to remove them from the ISR.
     pub fn on_deadline(&mut self, now: Millis, out: &mut Effects) {
         if let State::Leader(leader) = &mut self.state
-            && leader.deadline(self.rules.replica_lag_time_max_ms).is_some_and(|at| at <= now)
+            && leader.deadline(self.settings.replica_lag_time_max_ms).is_some_and(|at| at <= now)
         {
             out.propose_isr = leader
-                .on_deadline(self.log_end, now, self.rules.replica_lag_time_max_ms)
+                .on_deadline(self.log_end, now, self.settings.replica_lag_time_max_ms)
                 .or_else(|| leader.report_sync());
             self.publish_if_advanced(now, out);
         }
@@ -319,13 +321,15 @@ impl Partition {
     /// that a reassignment does not block writes. Eligible leader replicas do count, because nothing may be
     /// committed without them (KIP-966).
     fn effective_min_isr(&self, leader: &Leader) -> usize {
-        self.rules.min_insync_replicas.min(leader.remotes.iter().filter(|it| !it.is_newcomer).count() + 1)
+        self.settings
+            .min_insync_replicas
+            .min(leader.followers.iter().filter(|it| !it.is_newcomer).count() + 1)
     }
 
     /// Becomes the leader, or updates the leader's state if the epoch is the same. Ignores an older epoch.
     fn lead(&mut self, now: Millis, term: LeaderTerm, out: &mut Effects) {
         let recovering = term.recovering;
-        self.rules = term.rules;
+        self.settings = term.settings;
         match &mut self.state {
             State::Leader(leader) if leader.leader_epoch > term.leader_epoch => return,
             State::Leader(leader) if leader.leader_epoch == term.leader_epoch => {
@@ -333,7 +337,7 @@ impl Partition {
             }
             state => {
                 let leader_epoch = term.leader_epoch;
-                let lag = self.rules.replica_lag_time_max_ms;
+                let lag = self.settings.replica_lag_time_max_ms;
                 // Keep the followers' state only if this broker led in the previous epoch. Otherwise, another
                 // broker may have led since, and followers may have truncated their logs.
                 let previous = match state {
@@ -346,7 +350,7 @@ impl Partition {
                 };
                 let leader = Leader::new(self.node, term, self.log_end, previous, now, lag);
                 self.state = State::Leader(leader);
-                self.plan_stop_markers(recovering);
+                self.plan_cutover_markers(recovering);
                 self.drop_unused_epoch(out);
                 self.begin_epoch(out);
             }
@@ -356,11 +360,11 @@ impl Partition {
             // fetched again.
             Some(gap) if self.must_be_prefix() => self.truncate_diverged(gap, out),
             // Followers may still have the lost records, and need a new epoch to notice the divergence.
-            Some(gap) if !self.remotes().is_empty() => out.rewrite_epoch_from = Some(gap),
+            Some(gap) if !self.followers().is_empty() => out.rewrite_epoch_from = Some(gap),
             _ => self.mark_caught_up(out),
         }
         if let State::Leader(leader) = &mut self.state {
-            out.propose_isr = if recovering { leader.recovered() } else { leader.report_sync() };
+            out.propose_isr = if recovering { leader.report_recovery() } else { leader.report_sync() };
         }
         self.advance_high_watermark(now);
         out.view_changed = true;
@@ -395,10 +399,10 @@ impl Partition {
     }
 
     /// Records a follower's fetch, which may add the follower to the ISR and advance the high watermark.
-    fn follower_fetched(&mut self, now: Millis, fetch: &FollowerFetch, out: &mut Effects) {
+    fn on_follower_fetch(&mut self, now: Millis, fetch: &FollowerFetch, out: &mut Effects) {
         let may_join = !self.cannot_compare(fetch);
         let State::Leader(leader) = &mut self.state else { return };
-        if leader.fetched(now, fetch, self.log_end) {
+        if leader.record_fetch(now, fetch, self.log_end) {
             out.propose_isr = leader.report_sync();
             if may_join && out.propose_isr.is_none() {
                 out.propose_isr = leader.expand(fetch.broker, self.high_watermark);
@@ -408,7 +412,7 @@ impl Partition {
     }
 
     /// Adopts the leader's high watermark and log start, as far as this follower's log reaches.
-    fn leader_progress(&mut self, high_watermark: Offset, log_start: Offset, out: &mut Effects) {
+    fn on_leader_progress(&mut self, high_watermark: Offset, log_start: Offset, out: &mut Effects) {
         if self.leader().is_some() || self.must_resync() {
             return;
         }
@@ -416,9 +420,9 @@ impl Partition {
             self.mark_caught_up(out);
         }
         let reached = high_watermark.clamp(self.local_start, self.log_end);
-        if reached > self.high_watermark || (reached < self.high_watermark && self.may_be_copied_again()) {
+        if reached > self.high_watermark || (reached < self.high_watermark && self.may_be_mirrored_again()) {
             self.high_watermark = reached;
-            self.high_watermark_moved(reached);
+            self.on_high_watermark_moved(reached);
             out.view_changed = true;
         }
         if log_start > self.log_start && log_start <= self.log_end {
@@ -440,12 +444,12 @@ impl Partition {
         self.epochs = LeaderEpochs::default();
         self.producers = OnDemand::default();
         self.matched_end = Offset::MAX;
-        self.became_prefix(out);
+        self.mark_as_prefix(out);
         out.view_changed = true;
     }
 
     /// Records that the log was truncated to `end`. `producers` is the producer state of the remaining log.
-    fn truncated(&mut self, end: Offset, producers: ProducerTable, out: &mut Effects) {
+    fn on_truncated(&mut self, end: Offset, producers: ProducerTable, out: &mut Effects) {
         if let State::Leader(leader) = &mut self.state {
             leader.has_truncated |= end < self.log_end;
             out.resigned |= end < self.log_end;
@@ -458,22 +462,22 @@ impl Partition {
         self.epochs.truncate_to(end);
         self.set_producers(producers);
         if self.gap() == Some(end) {
-            self.became_prefix(out);
+            self.mark_as_prefix(out);
         }
         out.view_changed = true;
     }
 
-    fn log_start_moved(&mut self, to: Offset, out: &mut Effects) {
+    fn on_log_start_moved(&mut self, to: Offset, out: &mut Effects) {
         if to <= self.log_start {
             return;
         }
         self.log_start = to;
         self.epochs.advance_start(to);
-        self.local_start_moved(to, out);
+        self.on_local_start_moved(to, out);
         out.view_changed = true;
     }
 
-    fn local_start_moved(&mut self, to: Offset, out: &mut Effects) {
+    fn on_local_start_moved(&mut self, to: Offset, out: &mut Effects) {
         if to <= self.local_start {
             return;
         }
@@ -481,7 +485,7 @@ impl Partition {
         self.log_end = self.log_end.max(to);
         self.high_watermark = self.high_watermark.max(to);
         if let Some(producers) = self.producers.get_mut() {
-            producers.log_start_moved(to);
+            producers.on_log_start_moved(to);
         }
         out.view_changed = true;
     }
@@ -495,16 +499,16 @@ impl Partition {
     fn advance_high_watermark(&mut self, now: Millis) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         if leader.isr.len() < self.effective_min_isr(leader)
-            || (self.awaits_store && !leader.remotes.is_empty())
+            || (self.awaits_store && !leader.followers.is_empty())
         {
             return false;
         }
-        let reached = leader.replicated_to(self.complete_end(), now, self.rules.replica_lag_time_max_ms);
+        let reached = leader.replicated_to(self.complete_end(), now, self.settings.replica_lag_time_max_ms);
         if reached <= self.high_watermark {
             return false;
         }
         self.high_watermark = reached;
-        self.high_watermark_moved(reached);
+        self.on_high_watermark_moved(reached);
         true
     }
 }

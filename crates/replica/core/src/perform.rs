@@ -17,7 +17,7 @@ pub trait ReplicaLog {
     /// Removes all records, and continues at the offset `at`.
     fn reset_to(&mut self, partition: &Partition, at: Offset) -> Option<()>;
     /// Removes all records, and continues after the remote ones.
-    fn start_from(&mut self, partition: &Partition, head: &RemotePrefix) -> Option<()>;
+    fn start_from(&mut self, partition: &Partition, prefix: &RemotePrefix) -> Option<()>;
     /// Records that a leader epoch begins at `start`.
     fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset);
     /// Deletes the records before `to`.
@@ -45,7 +45,7 @@ impl Partition {
         }
         if let Some(from) = effects.rewrite_epoch_from.take() {
             let is_done = log.restamp(from, self.leader_epoch()).is_some();
-            self.restamped(from, is_done, effects);
+            self.on_epoch_rewritten(from, is_done, effects);
         }
         if let Some(end) = effects.truncate_to.take()
             && let Some(producers) = log.truncate_to(self, end)
@@ -57,10 +57,10 @@ impl Partition {
         {
             self.on(Millis(0), Event::TruncatedFully { at }, effects);
         }
-        if let Some(head) = effects.start_from.take()
-            && log.start_from(self, &head).is_some()
+        if let Some(prefix) = effects.start_from.take()
+            && log.start_from(self, &prefix).is_some()
         {
-            self.on(Millis(0), Event::StartedFrom(head), effects);
+            self.on(Millis(0), Event::StartedFrom(prefix), effects);
         }
         if let Some((epoch, start)) = effects.assign_epoch.take() {
             log.assign_epoch(epoch, start);

@@ -93,20 +93,20 @@ impl RecentRefusals {
         if key.0.topic.1.len() > MAX_TOPIC_NAME {
             return code;
         }
-        let before = self.last.get(&key).filter(|before| before.epoch == epoch).copied();
+        let previous = self.last.get(&key).filter(|previous| previous.epoch == epoch).copied();
         // A client may send a new batch right after retrying its first one, while the batches in between are
         // still unanswered, so any later sequence number counts.
-        let follows = |before: &LastRefusal| match code {
-            ErrorCode::UNKNOWN_PRODUCER_ID => is_at_or_after(first_sequence, before.next),
-            _ => before.next == first_sequence,
+        let follows = |previous: &LastRefusal| match code {
+            ErrorCode::UNKNOWN_PRODUCER_ID => is_at_or_after(first_sequence, previous.next),
+            _ => previous.next == first_sequence,
         };
         // A retriable error is only remembered. A gap right after a refused batch gets that batch's error,
         // and any other gap is excused once per leader epoch.
-        let (answer, excused) = match before {
-            _ if !gap => (code, before.and_then(|before| before.excused)),
-            Some(before) if follows(&before) => (before.code, before.excused),
+        let (client_error, excused) = match previous {
+            _ if !gap => (code, previous.and_then(|previous| previous.excused)),
+            Some(previous) if follows(&previous) => (previous.code, previous.excused),
             _ if epoch_if_no_appends.is_some()
-                && before.and_then(|before| before.excused) != epoch_if_no_appends =>
+                && previous.and_then(|previous| previous.excused) != epoch_if_no_appends =>
             {
                 (ErrorCode::NOT_LEADER_OR_FOLLOWER, epoch_if_no_appends)
             }
@@ -119,8 +119,8 @@ impl RecentRefusals {
                 return code;
             }
         }
-        self.last.insert(key, LastRefusal { epoch, next, code: answer, excused, at: now });
-        answer
+        self.last.insert(key, LastRefusal { epoch, next, code: client_error, excused, at: now });
+        client_error
     }
 
     /// True if recent refusals fill at least half of the table.

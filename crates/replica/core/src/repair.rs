@@ -100,10 +100,10 @@ impl<'a> ReplicaStatus<'a> {
 pub enum Step {
     /// Call [`Repair::next`] again at this time.
     Wait(Millis),
-    /// Copy the corrupt batches from other replicas. Then call [`Repair::copied`].
+    /// Copy the corrupt batches from other replicas. Then call [`Repair::on_copy_result`].
     Copy,
     /// Verify the whole log of the given broker, using a [`SourceVerification`]. Then call
-    /// [`Repair::source_read`].
+    /// [`Repair::on_source_verified`].
     VerifySource(NodeId),
     /// Apply [`Event::Resync`](crate::Event::Resync).
     Resync,
@@ -143,9 +143,9 @@ pub struct Repair {
     /// The leader at the last step, if the replica was ineligible then.
     last_leader: Option<NodeId>,
     /// Time at which the log of an unhealthy leader is verified again.
-    reread: Millis,
+    reverify_at: Millis,
     /// Time until which this replica waits for another one to become eligible again.
-    rival_until: Option<Millis>,
+    other_replica_deadline: Option<Millis>,
 }
 
 impl Repair {
@@ -208,7 +208,7 @@ impl Repair {
                     && status.can_spare()
                     && now.since(since) < 2 * MAX_PAUSE_MS =>
             {
-                if now < self.reread {
+                if now < self.reverify_at {
                     poll
                 } else {
                     Step::VerifySource(status.leader)
@@ -223,8 +223,8 @@ impl Repair {
             // Two corrupt replicas have left the ISR, and too few remain. If both rejoined, every later
             // attempt would end the same way, so the first one waits for the other.
             Stage::Leaving(..) if self.has_failed() && status.has_precedence() && !status.can_spare() => {
-                let until = *self.rival_until.get_or_insert(now.plus(OTHER_REPLICA_WAIT_MS));
-                self.reread = now;
+                let until = *self.other_replica_deadline.get_or_insert(now.plus(OTHER_REPLICA_WAIT_MS));
+                self.reverify_at = now;
                 if now < until { poll } else { self.fail(now) }
             }
             Stage::Leaving(..) => self.fail(now),
@@ -256,7 +256,7 @@ impl Repair {
     }
 
     /// Records the result of [`Step::Copy`].
-    pub fn copied(&mut self, now: Millis, copied: RepairResult) {
+    pub fn on_copy_result(&mut self, now: Millis, copied: RepairResult) {
         self.tried = 0;
         match copied {
             RepairResult::All => self.stage = Stage::Done,
@@ -266,7 +266,7 @@ impl Repair {
     }
 
     /// Records the result of [`Step::VerifySource`]. Without a healthy source, the replica keeps its records.
-    pub fn source_read(&mut self, now: Millis, source: NodeId, is_healthy: bool) {
+    pub fn on_source_verified(&mut self, now: Millis, source: NodeId, is_healthy: bool) {
         if is_healthy {
             self.stage = if self.must_leave_isr {
                 Stage::Leaving(source, now)
@@ -275,14 +275,14 @@ impl Repair {
             };
             self.must_leave_isr = true;
         } else if matches!(self.stage, Stage::Leaving(..)) {
-            self.reread = self.after_pause(now);
+            self.reverify_at = self.record_failure(now);
         } else {
             self.tried += 1;
         }
     }
 
     /// Counts a failure, and returns the time of the next attempt.
-    fn after_pause(&mut self, now: Millis) -> Millis {
+    fn record_failure(&mut self, now: Millis) -> Millis {
         let pause = BACKOFF.wait_ms(self.failures);
         self.failures = self.failures.saturating_add(1);
         now.plus(pause)
@@ -291,10 +291,10 @@ impl Repair {
     /// Ends a failed attempt. The replica may rejoin the ISR until the next one, because the partition needs
     /// its intact records.
     fn fail(&mut self, now: Millis) -> Step {
-        let at = self.after_pause(now);
+        let at = self.record_failure(now);
         self.stage = Stage::Copying(at);
         self.must_leave_isr = false;
-        self.rival_until = None;
+        self.other_replica_deadline = None;
         Step::Wait(at)
     }
 }
@@ -321,7 +321,7 @@ mod tests {
     fn with_other_bytes(status: &ReplicaStatus<'_>) -> Repair {
         let mut repair = Repair::default();
         repair.next(NOW, status);
-        repair.copied(NOW, RepairResult::ContentDiffers);
+        repair.on_copy_result(NOW, RepairResult::ContentDiffers);
         repair
     }
 
@@ -331,7 +331,7 @@ mod tests {
         repair.next(NOW, &LEADS);
         assert_eq!((repair.next(NOW, &LEADS), repair.must_leave_isr()), (Step::Wait(Millis(POLL_MS)), true));
         assert_eq!(repair.next(NOW, &INELIGIBLE), Step::Copy);
-        repair.copied(NOW, RepairResult::All);
+        repair.on_copy_result(NOW, RepairResult::All);
         assert_eq!((repair.next(NOW, &INELIGIBLE), repair.must_leave_isr()), (Step::Done, false));
     }
 
@@ -339,7 +339,7 @@ mod tests {
     fn resigns_when_it_becomes_leader_during_the_repair() {
         let mut repair = Repair::default();
         repair.next(NOW, &ReplicaStatus { leader: 2, ..LEADS });
-        repair.copied(NOW, RepairResult::NoCopy);
+        repair.on_copy_result(NOW, RepairResult::NoCopy);
         repair.next(Millis(1000), &LEADS);
         assert_eq!((repair.next(Millis(1000), &INELIGIBLE), repair.must_leave_isr()), (Step::Copy, true));
     }
@@ -359,10 +359,10 @@ mod tests {
         let later = Millis(1000);
         let mut repair = Repair::default();
         repair.next(NOW, &needed);
-        repair.copied(NOW, RepairResult::NoCopy);
+        repair.on_copy_result(NOW, RepairResult::NoCopy);
         repair.next(later, &needed);
         assert_eq!((repair.next(later, &ineligible), repair.must_leave_isr()), (Step::Copy, true));
-        repair.copied(later, RepairResult::ContentDiffers);
+        repair.on_copy_result(later, RepairResult::ContentDiffers);
         repair.next(later, &ineligible);
         assert!(!repair.must_leave_isr(), "writes need this replica as a follower");
         assert_eq!((repair.next(Millis(60_000), &needed), repair.must_leave_isr()), (Step::Copy, false));
@@ -372,7 +372,7 @@ mod tests {
     fn returns_and_retries_when_there_is_no_copy() {
         let mut repair = Repair::default();
         repair.next(NOW, &LEADS);
-        repair.copied(NOW, RepairResult::NoCopy);
+        repair.on_copy_result(NOW, RepairResult::NoCopy);
         assert_eq!((repair.next(NOW, &LEADS), repair.must_leave_isr()), (Step::Wait(Millis(1000)), false));
         assert_eq!((repair.next(Millis(1000), &LEADS), repair.must_leave_isr()), (Step::Copy, false));
     }
@@ -382,7 +382,7 @@ mod tests {
         let follows = ReplicaStatus { leader: 2, ..LEADS };
         let mut repair = with_other_bytes(&follows);
         assert_eq!((repair.next(NOW, &follows), repair.must_leave_isr()), (Step::VerifySource(2), false));
-        repair.source_read(NOW, 2, true);
+        repair.on_source_verified(NOW, 2, true);
         assert_eq!(repair.next(NOW, &follows), Step::Wait(Millis(POLL_MS)));
         assert_eq!(repair.next(NOW, &INELIGIBLE), Step::Resync);
         repair.next(NOW, &ReplicaStatus { has_loss: true, ..INELIGIBLE });
@@ -394,7 +394,7 @@ mod tests {
     fn keeps_its_log_when_its_corruption_is_deleted_meanwhile() {
         let follows = ReplicaStatus { leader: 2, ..LEADS };
         let mut repair = with_other_bytes(&follows);
-        repair.source_read(NOW, 2, true);
+        repair.on_source_verified(NOW, 2, true);
         repair.next(NOW, &follows);
         let whole = ReplicaStatus { has_corruption: false, ..INELIGIBLE };
         assert_eq!(repair.next(NOW, &whole), Step::Wait(NOW));
@@ -406,7 +406,7 @@ mod tests {
         let follows = ReplicaStatus { leader: 2, ..LEADS };
         let mut repair = with_other_bytes(&follows);
         assert_eq!(repair.next(NOW, &follows), Step::VerifySource(2));
-        repair.source_read(NOW, 2, true);
+        repair.on_source_verified(NOW, 2, true);
         assert_eq!(
             (repair.next(NOW, &INELIGIBLE), repair.must_leave_isr()),
             (Step::Wait(Millis(1000)), false)
@@ -417,7 +417,7 @@ mod tests {
     fn keeps_its_log_when_the_leader_is_not_proven_healthy() {
         for (is_healthy, leader) in [(false, 2), (true, 3)] {
             let mut repair = with_other_bytes(&LEADS);
-            repair.source_read(NOW, 2, is_healthy);
+            repair.on_source_verified(NOW, 2, is_healthy);
             let step = repair
                 .next(Millis(if is_healthy { 60_000 } else { 0 }), &ReplicaStatus { leader, ..INELIGIBLE });
             assert!(matches!(step, Step::Wait(_)) && !repair.must_leave_isr());
@@ -429,7 +429,7 @@ mod tests {
         let mut repair = with_other_bytes(&LEADS);
         for source in [2, 3] {
             assert_eq!(repair.next(NOW, &LEADS), Step::VerifySource(source));
-            repair.source_read(NOW, source, false);
+            repair.on_source_verified(NOW, source, false);
         }
         assert_eq!(repair.next(NOW, &LEADS), Step::Wait(Millis(1000)));
     }
@@ -437,7 +437,7 @@ mod tests {
     #[test]
     fn stays_ineligible_while_corrupt_leaders_hand_over() {
         let mut repair = with_other_bytes(&LEADS);
-        repair.source_read(NOW, 4, true);
+        repair.on_source_verified(NOW, 4, true);
         let stays = [(0, 2), (30_000, 3), (89_000, 3), (90_000, 3)].map(|(ms, leader)| {
             repair.next(Millis(ms), &ReplicaStatus { leader, ..INELIGIBLE });
             repair.must_leave_isr()
@@ -450,7 +450,7 @@ mod tests {
         let needed = ReplicaStatus { isr: &[1, 2], ..LEADS };
         let mut repair = with_other_bytes(&needed);
         assert_eq!(repair.next(NOW, &needed), Step::VerifySource(2));
-        repair.source_read(NOW, 2, true);
+        repair.on_source_verified(NOW, 2, true);
         assert!(repair.must_leave_isr());
         assert_eq!(repair.next(NOW, &ReplicaStatus { isr: &[2], ..INELIGIBLE }), Step::Wait(Millis(1000)));
         assert!(!repair.must_leave_isr());

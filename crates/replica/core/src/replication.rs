@@ -61,7 +61,7 @@ impl RemoteReplica {
 
     /// Records a fetch. As in Kafka, a follower that has reached the leader's log end as of its previous
     /// fetch counts as caught up at the time of that fetch.
-    fn fetched(&mut self, now: Millis, fetch: &FollowerFetch, leader_end: Offset) {
+    fn record_fetch(&mut self, now: Millis, fetch: &FollowerFetch, leader_end: Offset) {
         if fetch.offset >= leader_end {
             self.last_caught_up = self.last_caught_up.max(now);
         } else if fetch.offset >= self.leader_end_at_last_fetch {
@@ -100,7 +100,7 @@ pub(crate) struct Leader {
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) partition_epoch: i32,
     pub(crate) isr: Vec<NodeId>,
-    pub(crate) remotes: Vec<RemoteReplica>,
+    pub(crate) followers: Vec<RemoteReplica>,
     /// See [`LeaderTerm::ineligible`].
     ineligible: Box<[NodeId]>,
     /// First offset of this term. A follower must reach it before it can join the ISR.
@@ -139,26 +139,26 @@ impl Leader {
         now: Millis,
         lag_max_ms: i64,
     ) -> Self {
-        let known = |broker| previous?.remotes.iter().find(|remote| remote.broker == broker);
+        let previous_state = |broker| previous?.followers.iter().find(|follower| follower.broker == broker);
         let others = term.replicas.iter().copied().filter(|broker| *broker != node);
-        let remotes = others
+        let followers = others
             .map(|broker| {
                 let in_sync = term.isr.contains(&broker);
-                let remote = known(broker).map_or_else(
+                let follower = previous_state(broker).map_or_else(
                     || RemoteReplica::new(broker, in_sync, now),
-                    |remote| remote.reelected(in_sync, term_start, now),
+                    |follower| follower.reelected(in_sync, term_start, now),
                 );
-                RemoteReplica { is_newcomer: term.catching_up_replicas.contains(&broker), ..remote }
+                RemoteReplica { is_newcomer: term.catching_up_replicas.contains(&broker), ..follower }
             })
             .collect();
         Self {
             leader_epoch: term.leader_epoch,
             partition_epoch: term.partition_epoch,
             isr: term.isr,
-            remotes,
+            followers,
             ineligible: term.ineligible.into(),
             term_start,
-            is_mirror: term.rules.mirror.is_some_and(MirrorState::follows_source),
+            is_mirror: term.settings.mirror.is_some_and(MirrorState::follows_source),
             has_truncated: false,
             earlier_term_batches: OnDemand::default(),
             unmarked_end: 0,
@@ -188,28 +188,31 @@ impl Leader {
             ScrubState::NotNeeded | ScrubState::Awaited => ScrubState::Awaited,
         };
         self.awaited_sync = (term.awaits_sync && self.scrub != ScrubState::Awaited).then_some(log_end);
-        self.remotes.retain(|remote| term.replicas.contains(&remote.broker));
+        self.followers.retain(|follower| term.replicas.contains(&follower.broker));
         for broker in term.replicas {
-            if broker != node && !self.remotes.iter().any(|remote| remote.broker == broker) {
-                self.remotes.push(RemoteReplica::new(broker, term.isr.contains(&broker), now));
+            if broker != node && !self.followers.iter().any(|follower| follower.broker == broker) {
+                self.followers.push(RemoteReplica::new(broker, term.isr.contains(&broker), now));
             }
         }
-        self.remotes
+        self.followers
             .iter_mut()
-            .for_each(|remote| remote.is_newcomer = term.catching_up_replicas.contains(&remote.broker));
+            .for_each(|follower| follower.is_newcomer = term.catching_up_replicas.contains(&follower.broker));
         if is_newer {
             // The controller has removed these replicas from the ISR, so the high watermark does not need to
             // wait for them to rejoin.
-            let has_left = |remote: &&mut RemoteReplica| {
-                self.isr.contains(&remote.broker) && !term.isr.contains(&remote.broker)
+            let has_left = |follower: &&mut RemoteReplica| {
+                self.isr.contains(&follower.broker) && !term.isr.contains(&follower.broker)
             };
-            self.remotes.iter_mut().filter(has_left).for_each(|remote| remote.last_caught_up = LONG_AGO);
+            self.followers
+                .iter_mut()
+                .filter(has_left)
+                .for_each(|follower| follower.last_caught_up = LONG_AGO);
             self.isr = term.isr;
             self.pending = None;
         }
     }
 
-    pub(crate) fn brokers_changed(&mut self, brokers: Brokers) {
+    pub(crate) fn set_brokers(&mut self, brokers: Brokers) {
         self.brokers = brokers;
     }
 
@@ -217,27 +220,28 @@ impl Leader {
     pub(crate) fn is_alone(&self) -> bool {
         self.isr.len() <= 1
             || self.awaited_sync.is_some()
-            || self.pending.as_ref().is_some_and(|asked| asked.isr.len() <= 1)
+            || self.pending.as_ref().is_some_and(|proposal| proposal.isr.len() <= 1)
     }
 
     /// True if the broker is in the ISR, or in the ISR of the pending proposal.
-    fn is_counted(&self, broker: NodeId) -> bool {
-        self.isr.contains(&broker) || self.pending.as_ref().is_some_and(|asked| asked.isr.contains(&broker))
+    fn counts_as_in_sync(&self, broker: NodeId) -> bool {
+        self.isr.contains(&broker)
+            || self.pending.as_ref().is_some_and(|proposal| proposal.isr.contains(&broker))
     }
 
     /// Returns the offset that all in-sync replicas have reached, including those of the pending proposal.
     pub(crate) fn replicated_to(&self, leader_end: Offset, now: Millis, lag_max_ms: i64) -> Offset {
-        let holds_back = |remote: &&RemoteReplica| {
+        let holds_back = |follower: &&RemoteReplica| {
             // Also wait for replicas that are about to join. Otherwise, the high watermark could always stay
             // ahead of them.
-            self.is_counted(remote.broker)
-                || (remote.is_caught_up(leader_end, now, lag_max_ms)
-                    && self.brokers.may_join(remote.broker, remote.broker_epoch))
+            self.counts_as_in_sync(follower.broker)
+                || (follower.is_caught_up(leader_end, now, lag_max_ms)
+                    && self.brokers.may_join(follower.broker, follower.broker_epoch))
         };
-        self.remotes
+        self.followers
             .iter()
             .filter(holds_back)
-            .map(|remote| remote.log_end.max(0))
+            .map(|follower| follower.log_end.max(0))
             .fold(leader_end, Offset::min)
     }
 
@@ -246,13 +250,16 @@ impl Leader {
     pub(crate) fn log_starts(&self) -> impl Iterator<Item = Offset> {
         // The controller can still accept a proposal after this broker has seen that the proposed member is
         // fenced.
-        let is_awaited = |broker| self.brokers.is_active(broker) || self.is_counted(broker);
-        self.remotes.iter().filter(move |remote| is_awaited(remote.broker)).map(|remote| remote.log_start)
+        let is_awaited = |broker| self.brokers.is_active(broker) || self.counts_as_in_sync(broker);
+        self.followers
+            .iter()
+            .filter(move |follower| is_awaited(follower.broker))
+            .map(|follower| follower.log_start)
     }
 
     /// Checks whether the leader may record and answer a fetch.
     pub(crate) fn check(&self, broker: NodeId, broker_epoch: i64) -> FollowerCheck {
-        if !self.remotes.iter().any(|remote| remote.broker == broker) {
+        if !self.followers.iter().any(|follower| follower.broker == broker) {
             FollowerCheck::UnknownReplica
         } else if self.brokers.is_stale(broker, broker_epoch) {
             FollowerCheck::Stale
@@ -262,26 +269,27 @@ impl Leader {
     }
 
     /// True if this leader has nothing new for the follower until the next append.
-    pub(crate) fn has_no_news(&self, broker: NodeId, leader_end: Offset) -> bool {
-        let has_all = |remote: &RemoteReplica| remote.broker == broker && remote.log_end == leader_end;
-        self.pending.is_none() && self.isr.contains(&broker) && self.remotes.iter().any(has_all)
+    pub(crate) fn is_follower_up_to_date(&self, broker: NodeId, leader_end: Offset) -> bool {
+        let has_all = |follower: &RemoteReplica| follower.broker == broker && follower.log_end == leader_end;
+        self.pending.is_none() && self.isr.contains(&broker) && self.followers.iter().any(has_all)
     }
 
     /// Records a follower's fetch. Returns false if the fetch is ignored, because the broker has no replica,
     /// has made its replica ineligible, or has restarted since the request.
-    pub(crate) fn fetched(&mut self, now: Millis, fetch: &FollowerFetch, leader_end: Offset) -> bool {
+    pub(crate) fn record_fetch(&mut self, now: Millis, fetch: &FollowerFetch, leader_end: Offset) -> bool {
         if self.brokers.is_stale(fetch.broker, fetch.broker_epoch) || self.ineligible.contains(&fetch.broker)
         {
             return false;
         }
-        let Some(remote) = self.remotes.iter_mut().find(|remote| remote.broker == fetch.broker) else {
+        let Some(follower) = self.followers.iter_mut().find(|follower| follower.broker == fetch.broker)
+        else {
             return false;
         };
-        if fetch.offset < remote.log_end && !self.isr.contains(&fetch.broker) {
+        if fetch.offset < follower.log_end && !self.isr.contains(&fetch.broker) {
             // The follower has discarded records in order to resync, so it is not about to join the ISR.
-            remote.last_caught_up = LONG_AGO;
+            follower.last_caught_up = LONG_AGO;
         }
-        remote.fetched(now, fetch, leader_end);
+        follower.record_fetch(now, fetch, leader_end);
         true
     }
 
@@ -290,10 +298,10 @@ impl Leader {
         if self.pending.is_some() || self.isr.contains(&broker) {
             return None;
         }
-        let remote = self.remotes.iter().find(|remote| remote.broker == broker)?;
-        if remote.log_end < high_watermark
-            || remote.log_end < self.term_start
-            || !self.brokers.may_join(broker, remote.broker_epoch)
+        let follower = self.followers.iter().find(|follower| follower.broker == broker)?;
+        if follower.log_end < high_watermark
+            || follower.log_end < self.term_start
+            || !self.brokers.may_join(broker, follower.broker_epoch)
         {
             return None;
         }
@@ -310,7 +318,7 @@ impl Leader {
 
     /// Continues a reassignment that has waited in `epoch` for a scrub, which verifies the checksums of the
     /// whole log.
-    pub(crate) fn scrubbed(&mut self, epoch: LeaderEpoch, log_end: Offset) -> Option<IsrProposal> {
+    pub(crate) fn on_scrub_finished(&mut self, epoch: LeaderEpoch, log_end: Offset) -> Option<IsrProposal> {
         if self.scrub == ScrubState::Awaited && self.leader_epoch == epoch {
             self.scrub = ScrubState::Passed;
             self.awaited_sync = Some(log_end);
@@ -319,23 +327,23 @@ impl Leader {
     }
 
     /// Reports that this leader has recovered from an unclean election (KIP-704).
-    pub(crate) fn recovered(&mut self) -> Option<IsrProposal> {
+    pub(crate) fn report_recovery(&mut self) -> Option<IsrProposal> {
         self.pending.is_none().then(|| self.propose(self.isr.clone()))
     }
 
     /// Returns the time until which the high watermark waits for the next fetch of a replica that is about to
     /// join the ISR. This needs a timeout, because the controller cannot end the wait after a network
     /// partition: the replica is not in an ISR from which it could be removed.
-    fn awaited_until(&self, remote: &RemoteReplica, lag_max_ms: i64) -> Option<Millis> {
-        let may_be_awaited = remote.last_caught_up != LONG_AGO && !self.is_counted(remote.broker);
-        may_be_awaited.then(|| remote.last_fetch.max(remote.last_caught_up).plus(lag_max_ms / 3))
+    fn awaited_until(&self, follower: &RemoteReplica, lag_max_ms: i64) -> Option<Millis> {
+        let may_be_awaited = follower.last_caught_up != LONG_AGO && !self.counts_as_in_sync(follower.broker);
+        may_be_awaited.then(|| follower.last_fetch.max(follower.last_caught_up).plus(lag_max_ms / 3))
     }
 
     /// Returns the time at which [`on_deadline`](Self::on_deadline) must be called. Returns `None` if there
     /// is no other replica.
     pub(crate) fn deadline(&self, lag_max_ms: i64) -> Option<Millis> {
-        let awaited = self.remotes.iter().filter_map(|remote| self.awaited_until(remote, lag_max_ms));
-        (!self.remotes.is_empty()).then(|| awaited.fold(self.next_check, Millis::min))
+        let awaited = self.followers.iter().filter_map(|follower| self.awaited_until(follower, lag_max_ms));
+        (!self.followers.is_empty()).then(|| awaited.fold(self.next_check, Millis::min))
     }
 
     /// Stops waiting for replicas that were about to join the ISR but no longer fetch. Proposes a smaller ISR
@@ -346,9 +354,9 @@ impl Leader {
         now: Millis,
         lag_max_ms: i64,
     ) -> Option<IsrProposal> {
-        for index in 0..self.remotes.len() {
-            if self.awaited_until(&self.remotes[index], lag_max_ms).is_some_and(|until| until <= now) {
-                self.remotes[index].stop_waiting();
+        for index in 0..self.followers.len() {
+            if self.awaited_until(&self.followers[index], lag_max_ms).is_some_and(|until| until <= now) {
+                self.followers[index].stop_waiting();
             }
         }
         if now < self.next_check { None } else { self.shrink(leader_end, now, lag_max_ms) }
@@ -361,9 +369,9 @@ impl Leader {
             return None;
         }
         let behind = |broker: &NodeId| {
-            self.remotes
-                .iter()
-                .any(|remote| remote.broker == *broker && !remote.is_caught_up(leader_end, now, lag_max_ms))
+            self.followers.iter().any(|follower| {
+                follower.broker == *broker && !follower.is_caught_up(leader_end, now, lag_max_ms)
+            })
         };
         let isr: Vec<_> = self.isr.iter().copied().filter(|broker| !behind(broker)).collect();
         (isr.len() < self.isr.len()).then(|| self.propose(isr))
@@ -372,53 +380,53 @@ impl Leader {
     /// Creates the proposal for `isr`, and records it as pending.
     fn propose(&mut self, isr: Vec<NodeId>) -> IsrProposal {
         let epoch_of = |broker: &NodeId| {
-            let remote = self.remotes.iter().find(|remote| remote.broker == *broker);
-            remote.and_then(|remote| remote.broker_epoch).unwrap_or(NO_BROKER_EPOCH)
+            let follower = self.followers.iter().find(|follower| follower.broker == *broker);
+            follower.and_then(|follower| follower.broker_epoch).unwrap_or(NO_BROKER_EPOCH)
         };
-        let asked = IsrProposal {
+        let proposal = IsrProposal {
             leader_epoch: self.leader_epoch,
             partition_epoch: self.partition_epoch,
             members_before: self.isr.len(),
             broker_epochs: isr.iter().map(epoch_of).collect(),
             isr,
         };
-        self.pending = Some(Box::new(asked.clone()));
-        asked
+        self.pending = Some(Box::new(proposal.clone()));
+        proposal
     }
 
     pub(crate) fn pending(&self) -> Option<&IsrProposal> {
         self.pending.as_deref()
     }
 
-    /// Handles the controller's response to the proposal `asked`. Ignores it if another proposal is pending
-    /// now.
-    pub(crate) fn answered(&mut self, asked: &IsrProposal, answer: IsrResponse) {
-        if self.pending.as_deref() != Some(asked) {
+    /// Handles the controller's response to the proposal `proposal`. Ignores it if another proposal is
+    /// pending now.
+    pub(crate) fn on_isr_response(&mut self, proposal: &IsrProposal, response: IsrResponse) {
+        if self.pending.as_deref() != Some(proposal) {
             return;
         }
-        match answer {
+        match response {
             IsrResponse::Decided { leader_epoch, partition_epoch, isr } => {
                 let keeps_all = self.isr.iter().all(|member| isr.contains(member));
                 let newer = leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch;
                 if keeps_all && newer {
-                    if asked.isr == self.isr {
+                    if proposal.isr == self.isr {
                         // The controller keeps all replicas, so another report would change nothing.
                         self.awaited_sync = None;
                     }
                     self.partition_epoch = partition_epoch;
-                    self.remotes
+                    self.followers
                         .iter_mut()
-                        .for_each(|remote| remote.is_newcomer &= !isr.contains(&remote.broker));
+                        .for_each(|follower| follower.is_newcomer &= !isr.contains(&follower.broker));
                     self.isr = isr;
                     self.pending = None;
                 }
             }
             IsrResponse::Refused => {
                 // The refused replica is not about to join, so the high watermark need not wait for it.
-                let is_refused = |remote: &&mut RemoteReplica| {
-                    asked.isr.contains(&remote.broker) && !self.isr.contains(&remote.broker)
+                let is_refused = |follower: &&mut RemoteReplica| {
+                    proposal.isr.contains(&follower.broker) && !self.isr.contains(&follower.broker)
                 };
-                self.remotes.iter_mut().filter(is_refused).for_each(RemoteReplica::stop_waiting);
+                self.followers.iter_mut().filter(is_refused).for_each(RemoteReplica::stop_waiting);
                 self.pending = None;
             }
         }

@@ -22,16 +22,16 @@ pub type ReplicaDirs = BTreeMap<TopicPartitionId, Uuid>;
 /// whose broker epoch is out of date (KIP-903).
 pub fn alter_partition(node: NodeId, broker_epoch: i64, proposals: &Proposals) -> AlterPartitionRequest {
     let mut topics: BTreeMap<TopicId, Vec<alter::PartitionData>> = BTreeMap::new();
-    for (id, asked) in proposals {
-        let members = asked.isr.iter().zip(&asked.broker_epochs).map(|(broker, epoch)| {
+    for (id, proposal) in proposals {
+        let members = proposal.isr.iter().zip(&proposal.broker_epochs).map(|(broker, epoch)| {
             let epoch = if *broker == node { broker_epoch } else { *epoch };
             alter::BrokerState::default().with_broker_id(BrokerId(*broker)).with_broker_epoch(epoch)
         });
         topics.entry(id.topic).or_default().push(
             alter::PartitionData::default()
                 .with_partition_index(id.partition)
-                .with_leader_epoch(asked.leader_epoch)
-                .with_partition_epoch(asked.partition_epoch)
+                .with_leader_epoch(proposal.leader_epoch)
+                .with_partition_epoch(proposal.partition_epoch)
                 .with_new_isr_with_epochs(members.collect())
                 // A leader that proposes a set has recovered from an unclean election (KIP-704).
                 .with_leader_recovery_state(0),
@@ -55,15 +55,19 @@ pub fn isr_outcomes(
     let mut outcomes = Vec::new();
     let topics = if response.error_code == 0 { &response.topics[..] } else { &[] };
     for topic in topics {
-        for found in &topic.partitions {
-            let id = TopicPartitionId { topic: TopicId(topic.topic_id), partition: found.partition_index };
-            let Some(asked) = proposals.remove(&id) else { continue };
-            let error = ErrorCode(found.error_code);
-            let isr = found.isr.iter().map(|broker| broker.0).collect();
-            outcomes.push((id, asked, IsrOutcome::of(error, found.leader_epoch, found.partition_epoch, isr)));
+        for result in &topic.partitions {
+            let id = TopicPartitionId { topic: TopicId(topic.topic_id), partition: result.partition_index };
+            let Some(proposal) = proposals.remove(&id) else { continue };
+            let error = ErrorCode(result.error_code);
+            let isr = result.isr.iter().map(|broker| broker.0).collect();
+            outcomes.push((
+                id,
+                proposal,
+                IsrOutcome::of(error, result.leader_epoch, result.partition_epoch, isr),
+            ));
         }
     }
-    outcomes.extend(proposals.into_iter().map(|(id, asked)| (id, asked, IsrOutcome::Retry)));
+    outcomes.extend(proposals.into_iter().map(|(id, proposal)| (id, proposal, IsrOutcome::Retry)));
     outcomes
 }
 
@@ -94,7 +98,7 @@ mod tests {
     use crate::IsrResponse;
 
     fn proposals() -> Proposals {
-        let asked = IsrProposal {
+        let proposal = IsrProposal {
             leader_epoch: 1,
             partition_epoch: 2,
             isr: vec![1, 2],
@@ -102,7 +106,7 @@ mod tests {
             broker_epochs: vec![-1, 20],
         };
         let id = |partition| TopicPartitionId { topic: TopicId::METADATA, partition };
-        Proposals::from([(id(0), asked.clone()), (id(1), asked)])
+        Proposals::from([(id(0), proposal.clone()), (id(1), proposal)])
     }
 
     #[test]

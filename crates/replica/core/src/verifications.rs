@@ -38,13 +38,13 @@ impl Verifications {
         producer: ProducerId,
         epoch: ProducerEpoch,
         number: u64,
-        answer: ErrorCode,
+        coordinator_error: ErrorCode,
     ) -> ErrorCode {
         let is_valid = self.running.contains(&(producer, epoch, number));
-        match answer {
+        match coordinator_error {
             ErrorCode::NONE if number <= self.resigned => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             ErrorCode::NONE if !is_valid => ErrorCode::INVALID_TXN_STATE,
-            answer => answer,
+            coordinator_error => coordinator_error,
         }
     }
 

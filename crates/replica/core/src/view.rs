@@ -29,7 +29,7 @@ pub struct PartitionView {
     /// True if this broker leads.
     pub is_leader: bool,
     /// See [`Partition::leads_mirror`].
-    pub leads_copy: bool,
+    pub leads_mirror: bool,
     /// True if this broker is a pending leader: it is elected, but compares its log with remote storage
     /// before it leads.
     pub is_pending_leader: bool,
@@ -75,7 +75,7 @@ impl PartitionView {
             leader_epoch: partition.leader_epoch(),
             epoch_start: partition.epoch_start(),
             is_leader: partition.leads().is_some(),
-            leads_copy: partition.leads_mirror(),
+            leads_mirror: partition.leads_mirror(),
             is_pending_leader: partition.pending_leader_epoch().is_some(),
             has_aborted: partition.producers().has_aborted(),
             has_loss: partition.loss().is_some(),
@@ -90,7 +90,7 @@ impl PartitionView {
     /// join the ISR, so writes with acks=all may be refused forever and never close the gap. A mirrored
     /// partition needs no empty batch, because the next mirrored batch closes the gap.
     pub fn needs_empty_batch(&self, from: Offset) -> bool {
-        self.is_leader && !self.leads_copy && from < self.log_end && self.epoch_start == self.log_end
+        self.is_leader && !self.leads_mirror && from < self.log_end && self.epoch_start == self.log_end
     }
 
     /// True if a Fetch that repairs another replica's corrupt batch at `from` may be served from unconfirmed
@@ -172,7 +172,7 @@ mod tests {
         leader_epoch: 5,
         epoch_start: 12,
         is_leader: true,
-        leads_copy: false,
+        leads_mirror: false,
         is_pending_leader: false,
         has_aborted: false,
         has_loss: false,

@@ -43,10 +43,10 @@ impl SharedConnectivity {
             explicit_lag_ms: is_lag_set.then_some(config.replica_lag_time_max_ms),
             tick_ms: Self::TICK_MS,
         };
-        let rules = Mutex::new(Connectivity::new(settings, registry.clock.ticks()));
+        let connectivity = Mutex::new(Connectivity::new(settings, registry.clock.ticks()));
         let is_self_fenced = AtomicBool::new(false);
         let session_bounds = (AtomicI64::new(i64::MAX), AtomicI64::new(-1));
-        Self { state: rules, report_changed: Notify::new(), is_self_fenced, session_bounds, registry }
+        Self { state: connectivity, report_changed: Notify::new(), is_self_fenced, session_bounds, registry }
     }
 
     /// Returns the monotonic time to pass to [`Connectivity`].
@@ -69,10 +69,10 @@ impl SharedConnectivity {
     }
 
     /// Processes the response to a heartbeat that was sent at `sent`.
-    pub fn heartbeat_answered(&self, sent: Millis, answer: &BrokerHeartbeatResponse) {
-        let mut rules = self.state.lock();
-        rules.heartbeat_answered(sent, self.now(), answer);
-        let (end, needed_offset) = rules.session_bounds();
+    pub fn on_heartbeat_response(&self, sent: Millis, response: &BrokerHeartbeatResponse) {
+        let mut connectivity = self.state.lock();
+        connectivity.on_heartbeat_response(sent, self.now(), response);
+        let (end, needed_offset) = connectivity.session_bounds();
         // In this order, so that no request sees the new end with the old offset.
         self.session_bounds.1.store(needed_offset, Ordering::Release);
         self.session_bounds.0.store(end.0, Ordering::Release);

@@ -25,7 +25,7 @@ pub(crate) struct Components {
     pub(crate) throttles: Arc<Throttles>,
     pub(crate) connectivity: Arc<SharedConnectivity>,
     /// Proposes ISR changes to the controller.
-    pub(crate) in_sync: Arc<AlterPartitionManager>,
+    pub(crate) alter_partition: Arc<AlterPartitionManager>,
     /// Reports the logs of partitions without a leader.
     pub(crate) leaderless: Arc<LeaderlessPartitions>,
     /// Reports the log directory of each replica to the controller.
@@ -34,7 +34,7 @@ pub(crate) struct Components {
     pub(crate) moves: Arc<ReplicaMover>,
 
     /// Fetchers, which follow leaders.
-    pub(crate) replication: Arc<FetcherManager>,
+    pub(crate) fetchers: Arc<FetcherManager>,
 }
 
 impl Components {
@@ -46,14 +46,14 @@ impl Components {
             dirs: Arc::new(Dirs::new(dirs, options.offline_dirs.clone())),
 
             connectivity: Arc::new(SharedConnectivity::new(Arc::clone(&registry))),
-            in_sync: Arc::new(AlterPartitionManager::new(
+            alter_partition: Arc::new(AlterPartitionManager::new(
                 Arc::clone(&registry),
                 Arc::clone(&options.metrics),
             )),
             leaderless: Arc::new(LeaderlessPartitions::new(Arc::clone(&registry))),
             moves: Arc::new(ReplicaMover::new(Arc::clone(&registry), Arc::clone(&assignments))),
 
-            replication: Arc::new(FetcherManager::new(
+            fetchers: Arc::new(FetcherManager::new(
                 Arc::clone(&registry),
                 Arc::clone(&throttles),
                 &options.metrics,

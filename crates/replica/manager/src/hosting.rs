@@ -58,7 +58,7 @@ struct PendingChanges {
 
 /// Applies metadata images to this broker's replicas, one image at a time.
 pub(crate) struct Hosting {
-    parts: Components,
+    components: Components,
     /// Logs without a replica. A future log stays here while the log that it copies may be in an offline
     /// directory. Corrupt logs stay until an operator has dealt with them, and are neither served nor
     /// recreated.
@@ -82,15 +82,15 @@ pub(crate) struct Hosting {
     /// Topics that were not tiered at startup, although remote storage has a description of them.
     pub(crate) untiered_with_remote_data: BTreeSet<TopicId>,
     /// True until the first image is applied.
-    first: bool,
+    is_first_image: bool,
     /// True once the replicas are being closed for shutdown. Later images are ignored.
     closed: bool,
 }
 
 impl Hosting {
-    pub(crate) fn new(parts: Components, logs: LoadedLogs) -> Self {
+    pub(crate) fn new(components: Components, logs: LoadedLogs) -> Self {
         Self {
-            parts,
+            components,
             logs,
             pending_creations: HashSet::new(),
             pending_removals: Vec::new(),
@@ -101,7 +101,7 @@ impl Hosting {
             losses: Arc::default(),
             new_pending_leaders: Arc::default(),
             untiered_with_remote_data: BTreeSet::new(),
-            first: true,
+            is_first_image: true,
             closed: false,
         }
     }
@@ -121,19 +121,20 @@ impl Hosting {
         if self.closed {
             return;
         }
-        let Components { registry, throttles, replication, moves, in_sync, .. } = self.parts.clone();
+        let Components { registry, throttles, fetchers, moves, alter_partition, .. } =
+            self.components.clone();
         // The registry gets the image first, because the requests that the changes wake up look there to find
         // out why a partition is gone, or which broker leads it now.
         let before = registry.replace_image(image);
         let reconfigured = registry.replace_config(config);
         let delta = TopicsDelta::between(&before, image);
-        if self.first {
+        if self.is_first_image {
             self.keep_duplicates_as_strays(image);
         }
         let brokers_changed = !Arc::ptr_eq(&before.brokers, &image.brokers);
         if reconfigured {
             throttles.set_rates(&config.replication_throttle);
-            replication.set_fetchers(config.replica_fetch.fetchers);
+            fetchers.set_fetchers(config.replica_fetch.fetchers);
             moves.wake();
         }
         if brokers_changed {
@@ -145,15 +146,15 @@ impl Hosting {
         if brokers_changed {
             // This event can complete acknowledgements. It comes after the deletions, so that appends to
             // removed replicas fail instead of being acknowledged.
-            for replica in in_sync.leaders().iter().filter(|replica| !replica.is_stuck()) {
+            for replica in alter_partition.leaders().iter().filter(|replica| !replica.is_stuck()) {
                 replica.on(Event::Brokers(self.brokers.clone()));
             }
-            replication.update_brokers(image);
+            fetchers.update_brokers(image);
         }
         if reconfigured || !Arc::ptr_eq(&before.configs, &image.configs) {
             self.apply_topic_configs(&before, image, reconfigured);
         }
-        if std::mem::take(&mut self.first) {
+        if std::mem::take(&mut self.is_first_image) {
             self.keep_unassigned_as_strays();
         }
         if brokers_changed || !delta.is_empty() {
@@ -182,11 +183,11 @@ impl Hosting {
             );
         }
         // An earlier retry may have missed a new replica, which was not in the registry yet.
-        unstored.iter().for_each(|replica| replica.location().dir.unstored.retry_unless(false));
-        proposing.into_iter().for_each(|id| self.parts.in_sync.propose(id));
-        self.parts.leaderless.add(leaderless);
+        unstored.iter().for_each(|replica| replica.location().dir.store_retry.retry_unless(false));
+        proposing.into_iter().for_each(|id| self.components.alter_partition.propose(id));
+        self.components.leaderless.add(leaderless);
         pending_leaders.into_iter().for_each(|leader| self.new_pending_leaders.add(leader));
-        self.parts.replication.follow(following);
+        self.components.fetchers.follow(following);
     }
 
     /// Tries again to create the replicas that could not be created earlier.
@@ -196,16 +197,16 @@ impl Hosting {
         }
         let refused = std::mem::take(&mut self.pending_creations);
         let topics: HashSet<_> = refused.iter().map(|name| &name.topic).collect();
-        let image = self.parts.registry.image();
+        let image = self.components.registry.image();
         self.host(topics.into_iter().filter_map(|name| image.topic(name)).map(|topic| (Some(topic), topic)));
-        self.parts.registry.next_generation();
+        self.components.registry.next_generation();
         self.report_changes();
     }
 
     /// Puts the replicas of a directory back into service after its disk has hung, and applies the metadata
     /// changes that they have missed.
     pub(crate) fn resume(&mut self, dir: &Dir) {
-        let Components { registry, assignments, .. } = self.parts.clone();
+        let Components { registry, assignments, .. } = self.components.clone();
         tracing::info!(
             "Log dir {} answers again. Its replicas are back in service and rejoin the ISR",
             dir.path().display()
@@ -223,8 +224,8 @@ impl Hosting {
         // Requests are served only from here on, because only now have former leaders learned that they were
         // replaced.
         dir.activity.set_state(DiskState::Healthy);
-        for (replica, why) in std::mem::take(&mut self.pending_removals) {
-            self.remove(&replica, why);
+        for (replica, reason) in std::mem::take(&mut self.pending_removals) {
+            self.remove(&replica, reason);
         }
         // Skip the retired replicas: a log that was elected during the hang and has been salvaged has a new
         // replica (see `salvage_if_elected`).
@@ -254,10 +255,10 @@ impl Hosting {
         self.log_counts.clear();
         let hosted: Vec<_> = topics.map(|(before, topic)| self.host_topic(before, topic)).collect();
         let mut loaded = Vec::new();
-        if self.first {
+        if self.is_first_image {
             loaded.extend(hosted.iter().flat_map(HostedTopic::replicas).cloned());
         }
-        self.parts.registry.replace(hosted);
+        self.components.registry.replace(hosted);
         // Report the corruption that was found at startup, while the producer state was rebuilt.
         loaded.iter().for_each(|replica| replica.report_corruption());
         // A replica that was elected at once has cleared its loss before it was in the registry, so that
@@ -272,12 +273,12 @@ impl Hosting {
         if !self.log_counts.is_empty() {
             return;
         }
-        let Components { registry, dirs, moves, .. } = &self.parts;
+        let Components { registry, dirs, moves, .. } = &self.components;
         let mut counts = vec![0; dirs.opened().len()];
         if counts.len() > 1 {
             registry.each(|replica| counts[replica.location().dir.number] += 1);
             let futures = moves.list().into_iter().filter_map(|replica| {
-                replica.with_unless(DiskState::Stalled, |owned| owned.future.clone())?
+                replica.with_unless(DiskState::Stalled, |state| state.future.clone())?
             });
             futures.for_each(|future| counts[future.dir.number] += 1);
         }
@@ -287,7 +288,7 @@ impl Hosting {
     /// Creates the missing replicas of one topic, and applies the role of each partition that has changed
     /// since `before`. Returns the topic's new entry for the registry.
     fn host_topic(&mut self, before: Option<&Arc<Topic>>, topic: &Arc<Topic>) -> HostedTopic {
-        let registry = Arc::clone(&self.parts.registry);
+        let registry = Arc::clone(&self.components.registry);
         let hosted = registry.topic_by_id(topic.id);
         let settings =
             topic_settings(&registry.config(), &topic.name, registry.image().topic_config(&topic.name));
@@ -324,28 +325,28 @@ impl Hosting {
         HostedTopic { name: Arc::clone(&topic.name), id: topic.id, traffic, partitions }
     }
 
-    fn rules(&self, settings: &TopicConfig, partition: i32) -> PartitionSettings {
+    fn partition_settings(&self, settings: &TopicConfig, partition: i32) -> PartitionSettings {
         PartitionSettings {
             cutover: settings.mirror_cutover.filter(|cutover| partition < cutover.partitions),
             mirror: settings.mirror.as_ref().map(|mirror| mirror.state),
             min_insync_replicas: settings.min_insync_replicas,
-            replica_lag_time_max_ms: self.parts.registry.config().replica_lag_time_max_ms,
+            replica_lag_time_max_ms: self.components.registry.config().replica_lag_time_max_ms,
         }
     }
 
     /// Reports the log's directory to the controller if the controller has assigned another one.
     fn check_dir(&self, replica: &Replica, assigned: &Assigned) {
         let here = replica.reported_dir();
-        let assigned = assigned.directory_of(self.parts.registry.node);
+        let assigned = assigned.directory_of(self.components.registry.node);
         let (Some(here), Some(assigned)) = (here, assigned) else { return };
         if here == assigned || replica.is_offline() {
             return;
         }
-        let future = replica.with(|owned| owned.future.clone());
+        let future = replica.with(|state| state.future.clone());
         // If the replica is already moving to the assigned directory, there is nothing to correct, unless the
         // replica must be ineligible.
         if replica.is_ineligible() || future.is_none_or(|future| future.dir.id() != Some(assigned)) {
-            self.parts.assignments.report(replica);
+            self.components.assignments.report(replica);
         }
     }
 
@@ -353,11 +354,11 @@ impl Hosting {
     fn apply_role(&mut self, replica: &Arc<Replica>, assigned: &Assigned, settings: &TopicConfig) {
         let before = replica.view();
         let leader_epoch = assigned.leader_epoch;
-        let leads = assigned.leader == self.parts.registry.node;
-        let node = self.parts.registry.node;
-        replica.with(|owned| {
-            owned.is_adding_replica = assigned.adding_replicas_catching_up().any(|one| one == node);
-            owned.is_eligible = assigned.is_eligible(node);
+        let leads = assigned.leader == self.components.registry.node;
+        let node = self.components.registry.node;
+        replica.with(|state| {
+            state.is_adding_replica = assigned.adding_replicas_catching_up().any(|one| one == node);
+            state.is_eligible = assigned.is_eligible(node);
         });
         let is_closed = before.has_loss && replica.location().reader.loss_description().is_some();
         if leads && is_closed {
@@ -390,7 +391,7 @@ impl Hosting {
 
     /// Applies the configuration of the topics that the image changed, or of all topics.
     fn apply_topic_configs(&self, before: &Image, image: &Image, all: bool) {
-        let registry = &self.parts.registry;
+        let registry = &self.components.registry;
         for topic in registry.topics() {
             let values = image.topic_config(&topic.name);
             if !all && Arc::ptr_eq(before.topic_config(&topic.name), values) {
@@ -401,9 +402,10 @@ impl Hosting {
                 let was_tiered = replica.tiering().is_some();
                 replica.settings.store(Arc::clone(&settings));
                 let config = log_config(&settings, replica.name.partition);
-                replica.with(|owned| owned.log.as_mut().map(|log| log.update_config(config)));
-                replica.on(Event::SettingsChanged(self.rules(&settings, replica.name.partition)));
-                replica.location().dir.unstored.retry_unless(replica.restore_cutover_markers());
+                replica.with(|state| state.log.as_mut().map(|log| log.update_config(config)));
+                replica
+                    .on(Event::SettingsChanged(self.partition_settings(&settings, replica.name.partition)));
+                replica.location().dir.store_retry.retry_unless(replica.restore_cutover_markers());
                 replica.drop_remote_if_switched_off(was_tiered);
             }
         }
@@ -419,10 +421,10 @@ impl Hosting {
     pub(crate) fn close(&mut self, broker_epoch: i64) -> (i64, Vec<(Arc<Dir>, Log)>) {
         self.closed = true;
         let mut has_loss = self.logs.has_loss();
-        self.parts.registry.each(|replica| has_loss |= replica.has_lost_records());
+        self.components.registry.each(|replica| has_loss |= replica.has_lost_records());
         let LoadedLogs { found, futures, corrupt, .. } = std::mem::take(&mut self.logs);
-        let image = self.parts.registry.image();
-        let node = self.parts.registry.node;
+        let image = self.components.registry.image();
+        let node = self.components.registry.node;
         let lost = has_loss || corrupt.iter().any(|name| may_be_elected(node, broker_epoch, name, &image));
         let found = found.into_values().map(|(dir, found)| (dir, found.log));
         (if lost { -1 } else { broker_epoch }, found.chain(futures.into_values()).collect())

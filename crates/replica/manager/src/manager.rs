@@ -44,10 +44,10 @@ const MAX_FULL_CHECK_INTERVAL_MS: i64 = 5_000;
 
 /// The replicas of this broker.
 pub struct ReplicaManager {
-    parts: Components,
+    components: Components,
     hosting: Arc<Mutex<Hosting>>,
     /// One for each opened log directory.
-    upkeep: Vec<Arc<DirScheduler>>,
+    schedulers: Vec<Arc<DirScheduler>>,
     watchdog: BackgroundThread,
     /// True if the broker found at startup that records which had been on disk are missing.
     started_with_loss: bool,
@@ -78,25 +78,25 @@ impl ReplicaManager {
             ClientStateMemory::used,
         );
         let (dirs, logs) = startup::load(dirs, &options, &clock, &watchdog.alarm)?;
-        let parts = Components::new(&options, dirs, clock);
+        let components = Components::new(&options, dirs, clock);
         let started_with_loss = logs.has_loss();
-        let hosting = Arc::new(Mutex::new(Hosting::new(parts.clone(), logs)));
+        let hosting = Arc::new(Mutex::new(Hosting::new(components.clone(), logs)));
         let losses = hosting.lock().losses();
         let new_pending_leaders = Arc::clone(&hosting.lock().new_pending_leaders);
-        let upkeep = |dir: &Arc<_>| {
-            Arc::new(DirScheduler::new(&options, parts.clone(), Arc::clone(dir), Arc::clone(&hosting)))
+        let schedulers = |dir: &Arc<_>| {
+            Arc::new(DirScheduler::new(&options, components.clone(), Arc::clone(dir), Arc::clone(&hosting)))
         };
-        let upkeep = parts.dirs.opened().iter().map(upkeep).collect();
-        let cleaner = Arc::new(Cleaner::new(Arc::clone(&parts.registry), Arc::clone(&parts.dirs)));
+        let schedulers = components.dirs.opened().iter().map(schedulers).collect();
+        let cleaner = Arc::new(Cleaner::new(Arc::clone(&components.registry), Arc::clone(&components.dirs)));
         let used = &options.metrics.memory;
         used.add(MemoryPool::Compaction.name(), &cleaner, Cleaner::map_bytes);
-        used.add(MemoryPool::TailCache.name(), &parts.dirs, |dirs| {
+        used.add(MemoryPool::TailCache.name(), &components.dirs, |dirs| {
             dirs.opened().iter().map(|dir| dir.storage.tail_bytes()).sum()
         });
         let manager = Self {
-            parts,
+            components,
             hosting,
-            upkeep,
+            schedulers,
             watchdog,
             started_with_loss,
             losses,
@@ -106,8 +106,13 @@ impl ReplicaManager {
             schemas_claimed_until: Mutex::default(),
         };
         manager.start_threads().map_err(|source| {
-            let path =
-                manager.parts.dirs.opened().first().map(|dir| dir.path().to_path_buf()).unwrap_or_default();
+            let path = manager
+                .components
+                .dirs
+                .opened()
+                .first()
+                .map(|dir| dir.path().to_path_buf())
+                .unwrap_or_default();
             StorageError::Io { op: "start the threads for", path, source }
         })?;
         Ok(Arc::new(manager))
@@ -116,7 +121,7 @@ impl ReplicaManager {
     /// Returns the counters of the node.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
-        &self.parts.in_sync.metrics
+        &self.components.alter_partition.metrics
     }
 
     /// Returns the memory pool that producer state shares with the coordinators.
@@ -126,13 +131,13 @@ impl ReplicaManager {
     }
 
     fn start_threads(&self) -> std::io::Result<()> {
-        for (dir, upkeep) in self.parts.dirs.opened().iter().zip(&self.upkeep) {
+        for (dir, upkeep) in self.components.dirs.opened().iter().zip(&self.schedulers) {
             upkeep.start()?;
             upkeep.retention.start()?;
-            flusher::start(dir, Arc::clone(&self.parts.registry))?;
-            scrub::start(dir, &self.parts)?;
+            flusher::start(dir, Arc::clone(&self.components.registry))?;
+            scrub::start(dir, &self.components)?;
         }
-        watchdog::start(&self.watchdog, self.parts.clone())?;
+        watchdog::start(&self.watchdog, self.components.clone())?;
         self.cleaner.start()
     }
 
@@ -149,10 +154,10 @@ impl ReplicaManager {
         let (broker_epoch, unclaimed) = self.hosting.lock().close(broker_epoch);
         let unclaimed = unclaimed.into_iter().filter(|(dir, _)| !dir.is_offline()).map(|(_, log)| log);
         // Closing a log writes small files, which must succeed even on a full disk.
-        for dir in self.parts.dirs.online() {
+        for dir in self.components.dirs.online() {
             dir.fail_on_error(dir.storage.free_reserves_for_shutdown());
         }
-        let replicas = self.parts.registry.clear();
+        let replicas = self.components.registry.clear();
         let logs: Vec<Log> =
             replicas.iter().flat_map(|replica| replica.shut_down()).chain(unclaimed).collect();
         let synced = self.in_each_dir(&LogDir::sync_logs);
@@ -165,21 +170,21 @@ impl ReplicaManager {
         &self,
         work: &(dyn Fn(&LogDir) -> Result<(), StorageError> + Sync),
     ) -> Result<(), StorageError> {
-        let dirs = self.parts.dirs.online().map(|dir| &dir.storage).collect();
+        let dirs = self.components.dirs.online().map(|dir| &dir.storage).collect();
         in_parallel(dirs, MAX_DISK_THREADS, work).into_iter().collect()
     }
 
     /// Stops all threads and tasks without writing to disk, as in a crash.
     pub fn halt(&self) {
-        self.parts.replication.stop();
-        self.parts.in_sync.stop();
-        self.parts.assignments.stop();
-        self.parts.moves.stop();
+        self.components.fetchers.stop();
+        self.components.alter_partition.stop();
+        self.components.assignments.stop();
+        self.components.moves.stop();
         self.watchdog.stop();
-        self.parts.dirs.opened().iter().for_each(|dir| dir.threads.stop());
+        self.components.dirs.opened().iter().for_each(|dir| dir.threads.stop());
         self.cleaner.stop();
 
-        self.parts.dirs.opened().iter().for_each(|dir| dir.syncer.stop());
+        self.components.dirs.opened().iter().for_each(|dir| dir.syncer.stop());
     }
 
     /// True if synced records were missing at startup. The broker must then register as after an unclean
@@ -198,18 +203,18 @@ impl ReplicaManager {
     /// Returns reports about the logs of replicated partitions without a leader, for the next heartbeat.
     #[must_use]
     pub fn log_reports(&self) -> Vec<(TopicPartitionId, LogReport)> {
-        self.parts.leaderless.reports()
+        self.components.leaderless.reports()
     }
 
     /// Describes the logs of [`log_reports`](Self::log_reports) for an operator.
     #[must_use]
     pub fn leaderless_replicas(&self) -> Vec<crate::WaitingReplica> {
-        self.parts.leaderless.describe()
+        self.components.leaderless.describe()
     }
 
     /// Waits until [`log_reports`](Self::log_reports) has a new report. Only one task may wait.
     pub async fn new_log_report(&self) {
-        self.parts.leaderless.added().await;
+        self.components.leaderless.wait_for_report().await;
     }
 
     /// True if this broker has a session with the controller, and may therefore run jobs that only one node
@@ -217,38 +222,38 @@ impl ReplicaManager {
     /// cluster needs no session.
     #[must_use]
     pub fn has_session(&self) -> bool {
-        self.parts.connectivity.has_session()
+        self.components.connectivity.has_session()
     }
 
     /// Records that a schema registry owns `_schemas` for the next `ms` milliseconds.
     pub fn claim_schemas(&self, ms: i64) {
-        *self.schemas_claimed_until.lock() = self.parts.registry.clock.ticks().plus(ms);
+        *self.schemas_claimed_until.lock() = self.components.registry.clock.ticks().plus(ms);
     }
 
     /// True until the last [claim](Self::claim_schemas) expires.
     #[must_use]
     pub fn are_schemas_claimed(&self) -> bool {
-        self.parts.registry.clock.ticks() < *self.schemas_claimed_until.lock()
+        self.components.registry.clock.ticks() < *self.schemas_claimed_until.lock()
     }
 
     /// True if this broker has fenced itself because it is isolated from the cluster, and sends its clients
     /// to other brokers (ADR 0048).
     #[must_use]
     pub fn is_self_fenced(&self) -> bool {
-        self.parts.connectivity.is_self_fenced()
+        self.components.connectivity.is_self_fenced()
     }
 
     /// Returns the state behind [`has_session`](Self::has_session) and
     /// [`is_self_fenced`](Self::is_self_fenced).
     #[must_use]
     pub fn connectivity(&self) -> &SharedConnectivity {
-        &self.parts.connectivity
+        &self.components.connectivity
     }
 
     /// Returns each broker that this one follows, with the monotonic time of its last Fetch response.
     #[must_use]
     pub fn leader_responses(&self) -> HashMap<NodeId, Millis> {
-        self.parts.replication.leader_responses()
+        self.components.fetchers.leader_responses()
     }
 
     /// Returns the state of the log cleaner.
@@ -260,28 +265,28 @@ impl ReplicaManager {
     /// Returns this broker's id.
     #[must_use]
     pub fn node(&self) -> NodeId {
-        self.parts.registry.node
+        self.components.registry.node
     }
 
     /// Returns the newest image. If [`topic`](Self::topic) has found nothing, this image shows why, because
     /// an image is stored before the hosted topics are updated to match it.
     #[must_use]
     pub fn image(&self) -> Arc<Image> {
-        self.parts.registry.image()
+        self.components.registry.image()
     }
 
     /// Returns the configuration that came with the newest image.
     #[must_use]
     pub fn config(&self) -> Arc<BrokerConfig> {
-        Arc::clone(&self.parts.registry.config())
+        Arc::clone(&self.components.registry.config())
     }
 
     /// Brings the replicas in line with an image. `config` is the broker's configuration in that image. Pass
     /// the same `Arc` while the configuration stays the same: a new one updates all replicas.
     pub fn apply_image(&self, image: &Arc<Image>, config: &Arc<BrokerConfig>) {
-        if self.parts.dirs.opened().len() > 1 && self.is_changed_by(image, config) {
+        if self.components.dirs.opened().len() > 1 && self.is_changed_by(image, config) {
             // Probe the disks first, so that this thread does not block on one that has just begun to hang.
-            self.parts.dirs.wait_for_probes();
+            self.components.dirs.wait_for_probes();
         }
         self.hosting.lock().apply(image, config);
     }
@@ -295,7 +300,7 @@ impl ReplicaManager {
 
     /// Connects the replicas to tiered storage. Only the first call has an effect.
     pub fn use_remote(&self, remote: std::sync::Weak<dyn crate::RemoteLogs>) {
-        self.parts.registry.remote.get_or_init(|| remote);
+        self.components.registry.remote.get_or_init(|| remote);
     }
 
     /// Names the untiered topics that the bucket has a description of, which suggests that the metadata is
@@ -314,49 +319,49 @@ impl ReplicaManager {
     /// Lets a pending leader start serving, unless its leader epoch is over or its disk hangs. May block on
     /// the disk.
     pub fn activate_pending_leader(&self, pending_leader: &PendingLeader) {
-        self.hosting.lock().release(pending_leader);
+        self.hosting.lock().activate_pending_leader(pending_leader);
     }
 
     /// Finds a topic by name, if this broker has replicas of it.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<Arc<HostedTopic>> {
-        self.parts.registry.topic(name)
+        self.components.registry.topic(name)
     }
 
     /// Finds a topic by id, if this broker has replicas of it.
     #[must_use]
     pub fn topic_by_id(&self, id: TopicId) -> Option<Arc<HostedTopic>> {
-        self.parts.registry.topic_by_id(id)
+        self.components.registry.topic_by_id(id)
     }
 
     /// Finds a replica by topic name and partition number.
     #[must_use]
     pub fn by_name(&self, name: &TopicPartition) -> Option<Arc<Replica>> {
-        self.parts.registry.by_name(name)
+        self.components.registry.by_name(name)
     }
 
     /// Finds a replica by topic id and partition number.
     #[must_use]
     pub fn by_id(&self, id: TopicPartitionId) -> Option<Arc<Replica>> {
-        self.parts.registry.by_id(id)
+        self.components.registry.by_id(id)
     }
 
     /// Returns all topics with replicas on this broker, and the total traffic of all topics since startup.
     #[must_use]
     pub fn traffic(&self) -> (Vec<Arc<HostedTopic>>, Traffic) {
-        self.parts.registry.traffic()
+        self.components.registry.traffic()
     }
 
     /// Calls `f` with every replica.
     pub fn each(&self, f: impl FnMut(&Arc<Replica>)) {
-        self.parts.registry.each(f);
+        self.components.registry.each(f);
     }
 
     /// Returns a counter of the changes that the views of the replicas do not show, such as a failed log
     /// directory. When it changes, fetch sessions check all their partitions.
     #[must_use]
     pub fn generation(&self) -> u64 {
-        self.parts.registry.generation()
+        self.components.registry.generation()
     }
 
     /// Appends one batch. Afterwards the batch is written, and consumers can read it if this broker is the
@@ -388,7 +393,7 @@ impl ReplicaManager {
     ) -> Result<AppendResult, ProduceRefusal> {
         // This broker may no longer be the leader, so a batch with acks=1 could be lost. One with acks=all is
         // safe, because a replaced leader cannot commit it.
-        if options.acks == 1 && self.parts.connectivity.awaits_metadata() {
+        if options.acks == 1 && self.components.connectivity.awaits_metadata() {
             return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
         let result = replica.append(records, options, client, inspector);
@@ -413,21 +418,21 @@ impl ReplicaManager {
 
     /// Starts to follow leaders and to send requests to the controller. Nothing is sent before
     /// [`set_broker_epoch`](Self::set_broker_epoch). Call it once.
-    pub fn start_replication(&self, parts: ReplicationContext) {
+    pub fn start_replication(&self, context: ReplicationContext) {
         // No image can be applied while this lock is held, so no change of a leader is missed.
         let _hosting = self.hosting.lock();
-        self.parts.in_sync.start(&parts.runtime, Arc::clone(&parts.controller));
-        self.parts.assignments.start(&parts.runtime, Arc::clone(&parts.controller));
-        self.parts.replication.start(parts);
+        self.components.alter_partition.start(&context.runtime, Arc::clone(&context.controller));
+        self.components.assignments.start(&context.runtime, Arc::clone(&context.controller));
+        self.components.fetchers.start(context);
     }
 
     /// Stores the epoch of this broker's registration. Requests to leaders and to the controller carry it
     /// (KIP-903).
     pub fn set_broker_epoch(&self, epoch: i64) {
-        self.parts.registry.set_broker_epoch(epoch);
-        self.parts.replication.wake();
-        self.parts.in_sync.wake();
-        self.parts.assignments.wake();
+        self.components.registry.set_broker_epoch(epoch);
+        self.components.fetchers.wake();
+        self.components.alter_partition.wake();
+        self.components.assignments.wake();
     }
 
     /// Records a follower's fetch, which shows that the follower has all records before `fetch.offset`.
@@ -436,27 +441,27 @@ impl ReplicaManager {
     /// [`Replica::check_follower`] rejects the follower.
     pub fn follower_fetched(&self, replica: &Replica, epoch: LeaderEpoch, fetch: FollowerFetch) {
         if replica.follower_fetched(epoch, fetch) {
-            self.parts.in_sync.propose(replica.id());
+            self.components.alter_partition.propose(replica.id());
         }
     }
 
     /// Removes and returns the ISR changes to propose to the controller (AlterPartition). The caller reports
-    /// each response with [`isr_answered`](Self::isr_answered).
+    /// each response with [`on_isr_response`](Self::on_isr_response).
     #[must_use]
     pub fn take_isr_proposals(&self) -> Vec<(TopicPartitionId, IsrProposal)> {
-        self.parts.in_sync.take()
+        self.components.alter_partition.take()
     }
 
     /// Reports the controller's response to a proposal.
-    pub fn isr_answered(&self, id: TopicPartitionId, asked: IsrProposal, answer: IsrResponse) {
-        self.parts.in_sync.answered(vec![(id, asked, answer)]);
+    pub fn on_isr_response(&self, id: TopicPartitionId, proposal: IsrProposal, response: IsrResponse) {
+        self.components.alter_partition.apply_responses(vec![(id, proposal, response)]);
     }
 
     /// Returns the interval in ms between checks of all partitions of a follower's fetch session. Without
     /// these checks, followers of an idle partition would leave the ISR at its next record.
     #[must_use]
     pub fn full_check_interval_ms(&self) -> i64 {
-        (self.parts.registry.config().replica_lag_time_max_ms / 4).clamp(1, MAX_FULL_CHECK_INTERVAL_MS)
+        (self.components.registry.config().replica_lag_time_max_ms / 4).clamp(1, MAX_FULL_CHECK_INTERVAL_MS)
     }
 
     /// True if a follower must not be sent records of this partition for now, because the partition is
@@ -465,14 +470,14 @@ impl ReplicaManager {
     #[must_use]
     pub fn is_throttled(&self, replica: &Replica, follower: NodeId) -> bool {
         self.is_leader_throttled(replica)
-            && self.parts.throttles.leader.is_exceeded(self.parts.registry.clock.ticks())
+            && self.components.throttles.leader.is_exceeded(self.components.registry.clock.ticks())
             && !replica.in_sync_followers().iter().any(|remote| remote.broker == follower)
     }
 
     /// Counts bytes of this partition that were sent to a follower.
     pub fn sent_to_follower(&self, replica: &Replica, bytes: usize) {
         if bytes > 0 && self.is_leader_throttled(replica) {
-            self.parts.throttles.leader.record(self.parts.registry.clock.ticks(), bytes);
+            self.components.throttles.leader.record(self.components.registry.clock.ticks(), bytes);
         }
     }
 
@@ -483,28 +488,28 @@ impl ReplicaManager {
     /// Returns the largest lag of a follower on this broker behind its leader's high watermark, in records.
     #[must_use]
     pub fn max_lag(&self) -> i64 {
-        self.parts.replication.max_lag()
+        self.components.fetchers.max_lag()
     }
 
     /// Returns the number of offline log directories: those that could not be opened, and those that have
     /// failed since.
     #[must_use]
     pub fn failed_dirs(&self) -> usize {
-        self.parts.dirs.failed()
+        self.components.dirs.offline_count()
     }
 
     /// Watches the number of offline log directories. It changes only after their replicas are out of
     /// service.
     #[must_use]
     pub fn watch_failed_dirs(&self) -> watch::Receiver<usize> {
-        self.parts.dirs.watch_failures()
+        self.components.dirs.watch_failures()
     }
 
     /// True if the log directory with this path is offline.
     #[must_use]
     pub fn is_dir_offline(&self, path: &Path) -> bool {
-        let is_online = self.parts.dirs.online().any(|dir| dir.path().as_os_str() == path.as_os_str());
-        !is_online && self.parts.dirs.at(path).is_err_and(|code| code == ErrorCode::KAFKA_STORAGE_ERROR)
+        let is_online = self.components.dirs.online().any(|dir| dir.path().as_os_str() == path.as_os_str());
+        !is_online && self.components.dirs.at(path).is_err_and(|code| code == ErrorCode::KAFKA_STORAGE_ERROR)
     }
 
     /// True if the log directory with this path gets no new replicas (KIP-1066).
@@ -516,37 +521,37 @@ impl ReplicaManager {
     /// Returns the health of the online log directories, in the order of `log.dirs`.
     #[must_use]
     pub fn dir_status(&self) -> Vec<DirStatus> {
-        self.parts.dirs.online().map(|dir| DirStatus::of(dir)).collect()
+        self.components.dirs.online().map(|dir| DirStatus::of(dir)).collect()
     }
 
     /// Returns the ids of the online log directories.
     #[must_use]
     pub fn online_dir_ids(&self) -> Vec<Uuid> {
-        self.parts.dirs.ids(|dir| !dir.is_offline())
+        self.components.dirs.ids(|dir| !dir.is_offline())
     }
 
     /// Returns the ids of the log directories that have failed since startup.
     #[must_use]
     pub fn offline_dir_ids(&self) -> Vec<Uuid> {
-        self.parts.dirs.ids(|dir| dir.is_offline())
+        self.components.dirs.ids(|dir| dir.is_offline())
     }
 
     /// Returns the ids of the log directories that get no new replicas (KIP-1066).
     #[must_use]
     pub fn cordoned_dir_ids(&self) -> Vec<Uuid> {
-        let config = self.parts.registry.config();
-        self.parts.dirs.ids(|dir| is_cordoned(&config, dir.path()))
+        let config = self.components.registry.config();
+        self.components.dirs.ids(|dir| is_cordoned(&config, dir.path()))
     }
 
     /// Waits until [`cordoned_dir_ids`](Self::cordoned_dir_ids) may have changed. Only one task may wait.
     pub async fn cordon_changed(&self) {
-        self.parts.registry.cordon_changed.notified().await;
+        self.components.registry.cordon_changed.notified().await;
     }
 
-    /// Describes the online log directories, in the order of `log.dirs`. `wanted` selects the partitions.
+    /// Describes the online log directories, in the order of `log.dirs`. `filter` selects the partitions.
     #[must_use]
-    pub fn describe_dirs(&self, wanted: impl Fn(&TopicPartition) -> bool) -> Vec<DescribedDir> {
-        describe(&self.parts.dirs, &self.parts.registry, wanted)
+    pub fn describe_dirs(&self, filter: impl Fn(&TopicPartition) -> bool) -> Vec<DescribedDir> {
+        describe(&self.components.dirs, &self.components.registry, filter)
     }
 
     /// Moves a replica to the log directory with this path (AlterReplicaLogDirs). If the replica is already
@@ -567,45 +572,48 @@ impl ReplicaManager {
     /// Waits until each disk has completed a probe or is known to hang, so that a move after this call does
     /// not block on a hung disk.
     pub fn probe_dirs(&self) {
-        self.parts.dirs.wait_for_probes();
+        self.components.dirs.wait_for_probes();
     }
 
     /// Waits until the controller knows the log directories of all replicas (KIP-858).
     pub async fn dirs_assigned(&self) {
-        self.parts.assignments.finished().await;
+        self.components.assignments.wait_until_confirmed().await;
     }
 
     /// Runs the periodic jobs that are due at `now` (monotonic). Returns the time until the next run. A
     /// background thread calls it; tests with their own clock can call it, too.
     pub fn run_scheduled_jobs(&self, now: Millis) -> Duration {
-        watchdog::handle_failed_dirs(&self.parts);
-        self.upkeep.iter().map(|upkeep| upkeep.run(now)).min().unwrap_or_default()
+        watchdog::handle_failed_dirs(&self.components);
+        self.schedulers.iter().map(|upkeep| upkeep.run(now)).min().unwrap_or_default()
     }
 
     /// Schedules the next retention check as soon as possible, without waiting for it.
     pub fn check_retention_soon(&self) {
-        self.upkeep.iter().for_each(|upkeep| upkeep.retention.check_soon());
+        self.schedulers.iter().for_each(|upkeep| upkeep.retention.check_soon());
     }
 
     /// Deletes old segments now, as the periodic check does. Tests with their own clock can call it.
     pub fn delete_old_segments(&self) {
-        self.upkeep.iter().for_each(|upkeep| upkeep.retention.check_now());
+        self.schedulers.iter().for_each(|upkeep| upkeep.retention.check_now());
     }
 
     /// Compacts all logs that are due, as the cleaner threads do. Tests with their own clock can call it.
     pub fn compact_logs(&self) {
-        let now = self.parts.registry.clock.monotonic();
+        let now = self.components.registry.clock.monotonic();
         while self.cleaner.clean_dirtiest(&Alarm::default(), now) {}
     }
 
     /// Syncs the logs that are due, as the flusher's thread does.
     pub fn flush_logs(&self) {
-        self.parts.dirs.online().for_each(|dir| flusher::flush(dir, &self.parts.registry, &|| false));
+        self.components
+            .dirs
+            .online()
+            .for_each(|dir| flusher::flush(dir, &self.components.registry, &|| false));
     }
 
     /// Writes all checkpoints now, including Kafka's checkpoint files.
     pub fn checkpoint(&self) {
-        for upkeep in &self.upkeep {
+        for upkeep in &self.schedulers {
             upkeep.checkpoint_logs();
             upkeep.checkpoint_high_watermarks();
         }

@@ -142,7 +142,7 @@ pub struct Replica {
     pub(crate) remote: RemoteHandle,
 
     /// Replaced when the log moves to another directory, and only under the lock.
-    place: ArcSwap<LogLocation>,
+    location: ArcSwap<LogLocation>,
     pub(crate) settings: ArcSwap<TopicConfig>,
     waiters: Waiters,
     removed: AtomicBool,
@@ -156,7 +156,7 @@ pub struct Replica {
     pub(crate) weakly_acked_end: AtomicI64,
     /// True if the high watermark changed since Kafka's checkpoint files were written.
     high_watermark_changed: AtomicBool,
-    /// True while a sync of this replica is scheduled in the `agenda` of its log directory.
+    /// True while a sync of this replica is scheduled in the `upkeep_schedule` of its log directory.
     sync_planned: AtomicBool,
     /// The writer lock, which serializes changes to the log. Taken before `state`, see [`locks`].
     writer_lock: Mutex<()>,
@@ -179,7 +179,7 @@ impl Replica {
         let producer_state_incomplete = !log.reader().corruption().is_empty();
         let may_lack_aborts =
             AtomicBool::new(producer_state_incomplete && partition.producers().has_transactions());
-        let mut producer_memory = dir.producer_memory.holding();
+        let mut producer_memory = dir.producer_memory.new_reservation();
         producer_memory.set(partition.producers().memory());
         Arc::new(Self {
             name: log.partition().clone(),
@@ -187,7 +187,7 @@ impl Replica {
             traffic,
             clock,
             remote,
-            place: ArcSwap::from_pointee(LogLocation { dir, reader: log.reader() }),
+            location: ArcSwap::from_pointee(LogLocation { dir, reader: log.reader() }),
             settings: ArcSwap::new(settings),
             waiters: Waiters::default(),
             removed: AtomicBool::new(false),
@@ -228,22 +228,22 @@ impl Replica {
     /// Handles a storage error of the log. A corrupt segment is scheduled for repair, and any other error is
     /// passed to [`Dir::fail`].
     pub(crate) fn handle_storage_error(&self, error: &StorageError) {
-        let place = self.location();
+        let location = self.location();
         match error.unreadable_segment() {
-            _ if place.reader.is_removed() => {}
-            Some(segment) => place.dir.report_failed_read(self.id(), segment),
-            None => place.dir.fail(error),
+            _ if location.reader.is_removed() => {}
+            Some(segment) => location.dir.report_failed_read(self.id(), segment),
+            None => location.dir.fail(error),
         }
     }
 
     /// Requests the repair of all known corruption in the log.
     pub(crate) fn report_corruption(&self) {
-        let place = self.location();
-        place
+        let location = self.location();
+        location
             .reader
             .corruption()
             .iter()
-            .for_each(|corruption| place.dir.report_failed_read(self.id(), corruption.segment));
+            .for_each(|corruption| location.dir.report_failed_read(self.id(), corruption.segment));
     }
 
     /// Runs an operation on the log's disk, and [handles](Self::handle_storage_error) its error.
@@ -259,19 +259,19 @@ impl Replica {
 
     /// Returns the current location of the log.
     pub(crate) fn location(&self) -> Guard<Arc<LogLocation>> {
-        self.place.load()
+        self.location.load()
     }
 
     /// Changes the location of the log. The caller holds the lock.
-    pub(crate) fn set_location(&self, place: LogLocation) {
-        self.place.store(Arc::new(place));
+    pub(crate) fn set_location(&self, location: LogLocation) {
+        self.location.store(Arc::new(location));
     }
 
     /// Waits for a move that is being completed, and returns the location of the log.
     fn location_after_move(&self) -> Arc<LogLocation> {
         // A move holds the lock until the new location is stored.
         self.with(|_| ());
-        self.place.load_full()
+        self.location.load_full()
     }
 
     /// True if the log's directory has failed or its disk hangs.
@@ -330,18 +330,18 @@ impl Replica {
         mut read: impl FnMut(&Arc<LogReader>) -> Result<T, ReadError>,
     ) -> Result<T, ErrorCode> {
         loop {
-            let place = self.place.load_full();
-            let error = match place.dir.activity.run_read(|| read(&place.reader)) {
+            let location = self.location.load_full();
+            let error = match location.dir.activity.run_read(|| read(&location.reader)) {
                 Ok(value) => return Ok(value),
                 Err(ReadError::OutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
                 Err(ReadError::StorageError(error)) => error,
             };
-            if !place.reader.is_removed() {
+            if !location.reader.is_removed() {
                 self.handle_storage_error(&error);
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
             // A move that fails in its last step restores the log in its old location.
-            if Arc::ptr_eq(&place, &self.location_after_move()) && place.reader.is_removed() {
+            if Arc::ptr_eq(&location, &self.location_after_move()) && location.reader.is_removed() {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
         }
@@ -350,19 +350,19 @@ impl Replica {
     /// Schedules a sync of the log, unless one is already scheduled.
     pub(crate) fn plan_sync(self: &Arc<Self>, at: Millis) {
         if !self.sync_planned.swap(true, Ordering::AcqRel) {
-            self.location().dir.agenda.plan_sync(at, self.id(), Arc::<Self>::downgrade(self));
+            self.location().dir.upkeep_schedule.plan_sync(at, self.id(), Arc::<Self>::downgrade(self));
         }
     }
 
     /// Asks the sync threads of the log directory to sync all records of the log.
     pub fn request_sync(&self) -> PendingAck {
-        let place = self.location();
-        let end = place.reader.log_end();
-        if place.reader.recovery_point() >= end {
+        let location = self.location();
+        let end = location.reader.log_end();
+        if location.reader.recovery_point() >= end {
             return PendingAck::DONE;
         }
         let pending = AckState::new(1);
-        place.dir.syncer.sync(Arc::clone(&place.reader), end, Arc::clone(&pending));
+        location.dir.syncer.sync(Arc::clone(&location.reader), end, Arc::clone(&pending));
         PendingAck(Some(pending))
     }
 
@@ -370,8 +370,8 @@ impl Replica {
     pub(crate) fn store_high_watermark(&self) -> bool {
         let changed = self.high_watermark_changed.swap(false, Ordering::Relaxed);
         if changed {
-            self.with(|owned| {
-                owned.log.as_ref().map(|log| log.set_high_watermark(owned.partition.high_watermark()))
+            self.with(|state| {
+                state.log.as_ref().map(|log| log.set_high_watermark(state.partition.high_watermark()))
             });
         }
         changed
@@ -427,9 +427,9 @@ impl Replica {
     pub fn batches(self: &Arc<Self>, from: Offset) -> impl Iterator<Item = Result<Batch, ReadError>> + use<> {
         let end = self.view().log_end;
         let replica = Arc::clone(self);
-        let mut place = self.place.load_full();
+        let mut location = self.location.load_full();
         let mut next = from;
-        let mut batches = place.reader.batches_from(from);
+        let mut batches = location.reader.batches_from(from);
         std::iter::from_fn(move || {
             loop {
                 match batches.next()? {
@@ -441,8 +441,8 @@ impl Replica {
                     Err(error) => {
                         // If the log has moved to another directory, continue there. Otherwise return the
                         // error.
-                        let now = replica.location_after_move();
-                        if !place.reader.is_removed() || Arc::ptr_eq(&now, &place) {
+                        let current = replica.location_after_move();
+                        if !location.reader.is_removed() || Arc::ptr_eq(&current, &location) {
                             if let ReadError::StorageError(error) = &error
                                 && error.unreadable_segment().is_some()
                             {
@@ -450,8 +450,8 @@ impl Replica {
                             }
                             return Some(Err(error));
                         }
-                        place = now;
-                        batches = place.reader.batches_from(next);
+                        location = current;
+                        batches = location.reader.batches_from(next);
                     }
                 }
             }
@@ -471,17 +471,17 @@ impl Replica {
         names_epoch: bool,
     ) -> Result<(), ErrorCode> {
         // The follower's request has other partitions, which must not wait for this disk.
-        let check = |owned: &ReplicaState| owned.partition.check_follower(broker, broker_epoch, names_epoch);
+        let check = |state: &ReplicaState| state.partition.check_follower(broker, broker_epoch, names_epoch);
         self.peek_unless(DiskState::Stalled, check).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
     /// Returns the in-sync followers, which consumers may read from (KIP-392). Empty on a follower.
     #[must_use]
     pub fn in_sync_followers(&self) -> Vec<RemoteReplica> {
-        self.peek_unless(DiskState::Stalled, |owned| {
-            let isr = owned.partition.isr();
-            let remotes = owned.partition.remotes().iter();
-            remotes.filter(|remote| isr.contains(&remote.broker)).copied().collect()
+        self.peek_unless(DiskState::Stalled, |state| {
+            let isr = state.partition.isr();
+            let followers = state.partition.followers().iter();
+            followers.filter(|follower| isr.contains(&follower.broker)).copied().collect()
         })
         .unwrap_or_default()
     }
@@ -490,13 +490,13 @@ impl Replica {
     /// the same offset would then change nothing.
     #[must_use]
     pub fn is_follower_caught_up(&self, broker: NodeId) -> bool {
-        self.peek(|owned| owned.partition.is_follower_up_to_date(broker))
+        self.peek(|state| state.partition.is_follower_up_to_date(broker))
     }
 
     /// Returns the largest epoch up to `epoch`, and its end offset (OffsetForLeaderEpoch).
     #[must_use]
     pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> EpochEnd {
-        self.peek(|owned| owned.partition.end_of_epoch(epoch))
+        self.peek(|state| state.partition.end_of_epoch(epoch))
     }
 
     /// Returns this leader's epoch, and calls `read` with the log's epochs and their first offsets.
@@ -507,17 +507,17 @@ impl Replica {
         &self,
         read: fn(&[(LeaderEpoch, Offset)]) -> T,
     ) -> Result<(LeaderEpoch, T), ErrorCode> {
-        let found = self.peek_unless(DiskState::Hung, |owned| match owned.partition.role() {
-            Role::Leader(epoch) => Ok((epoch, read(owned.partition.epochs().entries()))),
+        let result = self.peek_unless(DiskState::Hung, |state| match state.partition.role() {
+            Role::Leader(epoch) => Ok((epoch, read(state.partition.epochs().entries()))),
             Role::Follower { .. } => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         });
-        found.unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
+        result.unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
     /// Returns the state of the idempotent producers (DescribeProducers).
     #[must_use]
     pub fn producers(&self) -> ProducerTable {
-        self.with(|owned| owned.partition.producers().clone())
+        self.with(|state| state.partition.producers().clone())
     }
 }
 
@@ -525,14 +525,14 @@ impl SyncTarget for Replica {
     fn sync(&self) {
         // Cleared first, so that a concurrent append schedules the next sync.
         self.sync_planned.store(false, Ordering::Release);
-        let place = self.location();
-        if place.dir.ok_or_fail(place.reader.sync_up_to(place.reader.log_end())).is_some() {
+        let location = self.location();
+        if location.dir.ok_or_fail(location.reader.sync_up_to(location.reader.log_end())).is_some() {
             // Appends and other syncs may have run in the meantime, so only the log knows how many records
             // remain unsynced.
-            self.with(|owned| {
+            self.with(|state| {
                 let reader = &self.location().reader;
-                owned.unsynced_records =
-                    owned.unsynced_records.min(reader.log_end() - reader.recovery_point());
+                state.unsynced_records =
+                    state.unsynced_records.min(reader.log_end() - reader.recovery_point());
             });
         }
     }

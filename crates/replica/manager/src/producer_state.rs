@@ -58,7 +58,7 @@ pub(crate) fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, 
 /// Rebuilds the producer state of a log from its newest valid snapshot and the batches after it. Skips
 /// batches that cannot be read, and returns the first error along with the state.
 pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Option<StorageError>) {
-    let mut holding = memory.for_loading().holding();
+    let mut reservation = memory.for_loading().new_reservation();
     let reader = log.reader();
     let mut error = None;
     let mut at_start = || reader.producers_at_start().map_err(|failure| error = Some(failure)).ok()?;
@@ -72,7 +72,7 @@ pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Opti
             Ok(batch) => {
                 next = batch.header.next_offset();
                 replay_batch(&mut producers, &batch.header, Some(&batch));
-                memory.count(&mut producers, &mut holding);
+                memory.count(&mut producers, &mut reservation);
             }
             Err(ReadError::StorageError(failure)) => {
                 error = error.or(Some(failure));

@@ -49,7 +49,7 @@ struct Topics {
     by_id: HashMap<TopicId, Arc<HostedTopic>>,
     by_name: HashMap<Arc<str>, Arc<HostedTopic>>,
     /// Traffic of removed topics, so that the totals over all topics never decrease.
-    gone: Arc<Traffic>,
+    removed_traffic: Arc<Traffic>,
 }
 
 impl Topics {
@@ -65,7 +65,7 @@ impl Topics {
             self.by_name.insert(Arc::clone(&topic.name), Arc::clone(&topic));
             self.by_id.insert(topic.id, topic);
         } else {
-            self.gone = Arc::new(self.gone.plus(&topic.traffic));
+            self.removed_traffic = Arc::new(self.removed_traffic.plus(&topic.traffic));
         }
     }
 }
@@ -151,7 +151,7 @@ impl ReplicaRegistry {
     pub(crate) fn traffic(&self) -> (Vec<Arc<HostedTopic>>, Traffic) {
         let topics = self.topics.load();
         let all = topics.by_id.values().fold(Traffic::default(), |all, topic| all.plus(&topic.traffic));
-        (topics.by_id.values().cloned().collect(), all.plus(&topics.gone))
+        (topics.by_id.values().cloned().collect(), all.plus(&topics.removed_traffic))
     }
 
     /// Calls `f` with every replica.

@@ -84,12 +84,14 @@ mod tests {
         });
         let own = BrokerConfigValidator {
             image: image(),
-            started_with: Arc::default(),
+            static_settings: Arc::default(),
             node_id: 1,
             check_files: check,
         };
-        let replacing =
-            AlterConfigsOnBroker { own: own.clone(), controller: OnController::new(FakeQuorum::new(true)) };
+        let replacing = AlterConfigsOnBroker {
+            validator: own.clone(),
+            controller: OnController::new(FakeQuorum::new(true)),
+        };
         let changing = IncrementalAlterConfigs::on_broker(
             OnController::new(FakeQuorum::new(true)),
             1,

@@ -49,7 +49,7 @@ impl Handler for AddOffsetsToTxn {
         let id = producer.transactional_id.clone();
         let partition = TopicPartition::new(OFFSETS_TOPIC, self.groups.partition_of(&request.group_id));
         let partitions = vec![partition];
-        let add = AddPartitions { producer, partitions, client_version: 0, waits: true };
+        let add = AddPartitions { producer, partitions, client_version: 0, should_wait: true };
         Reply::from(self.coordinators.submit(&id, add)).map(move |outcome| response(version, outcome))
     }
 }

@@ -63,8 +63,8 @@ impl AddPartitionsToTxn {
         let client_version = if is_from_broker { 2 } else { 0 };
         // A broker's request must not wait for the previous transaction to end, because requests for other
         // transactions share its connection, and responses are sent in order.
-        let waits = !is_from_broker;
-        self.coordinators.submit(&id, AddPartitions { producer, partitions, client_version, waits })
+        let should_wait = !is_from_broker;
+        self.coordinators.submit(&id, AddPartitions { producer, partitions, client_version, should_wait })
     }
 }
 
@@ -195,11 +195,11 @@ fn response(
 }
 
 /// Builds the results of one transaction. `outcome` has either one error per partition, in request order, or
-/// one for all. `verifies` is the request's `verify_only`.
+/// one for all. `verify_only` is the request's `verify_only`.
 fn results(
     topics: &[AddPartitionsToTxnTopic],
     version: i16,
-    verifies: bool,
+    verify_only: bool,
     outcome: Outcome<Vec<ErrorCode>>,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let (errors, for_all) = match outcome {
@@ -207,7 +207,7 @@ fn results(
         Err(error) => (Vec::new(), error),
     };
     // Kafka merges duplicate topics and partitions only if each partition has its own result.
-    let merges = verifies
+    let should_merge = verify_only
         || errors.contains(&ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
         || errors.contains(&ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     let mut errors = errors.into_iter();
@@ -223,7 +223,7 @@ fn results(
             .with_results_by_partition(topic.partitions.iter().map(&mut partition).collect())
     };
     let results = topics.iter().map(topic);
-    if merges { merged(results) } else { results.collect() }
+    if should_merge { merged(results) } else { results.collect() }
 }
 
 /// Returns each topic and each partition once.

@@ -29,7 +29,7 @@ pub(crate) type AlterConfigs = OnController<AlterConfigsRequest>;
 
 /// Serves the API on brokers. A broker refuses changes for other brokers.
 pub(crate) struct AlterConfigsOnBroker<H = Forwarded<AlterConfigs>> {
-    pub(crate) own: BrokerConfigValidator,
+    pub(crate) validator: BrokerConfigValidator,
     pub(crate) controller: H,
 }
 
@@ -52,12 +52,12 @@ where
 
     fn handle(&self, ctx: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
         let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));
-        let own = LocalResourceCounts::count(self.own.node_id, named);
+        let local_counts = LocalResourceCounts::count(self.validator.node_id, named);
         let mut refused = Vec::new();
         request.resources.retain(|resource| {
-            let once = own.check_once(resource.resource_type, &resource.resource_name);
+            let once = local_counts.check_once(resource.resource_type, &resource.resource_name);
             let allowed = once.and_then(|()| check_broker_change(ctx, resource.resource_type));
-            let checked = allowed.and_then(|()| self.own.check_replacement(resource));
+            let checked = allowed.and_then(|()| self.validator.check_replacement(resource));
             refused.extend(checked.as_ref().err().map(|error| refuse(resource, error)));
             checked.is_ok()
         });

@@ -82,10 +82,10 @@ impl Handler for OnBroker {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let deadline = Instant::now() + MAX_SYNC_WAIT.min(millis(request.timeout_ms) / 2);
-        let answer = self.controller.ask(ctx, request.clone());
+        let pending = self.controller.ask(ctx, request.clone());
         let mut images = self.image.watch();
         let synced = async move {
-            let response = answer.await?;
+            let response = pending.await?;
             let _ = timeout_at(deadline, images.until(|image| !awaits_sync(image, &response))).await;
             Ok(response)
         };
@@ -96,9 +96,9 @@ impl Handler for OnBroker {
 /// True if a partition whose reassignment the controller has accepted is still waiting for its leader to sync
 /// its log.
 fn awaits_sync(image: &Image, response: &AlterPartitionReassignmentsResponse) -> bool {
-    response.responses.iter().any(|answer| {
-        let topic = image.topic(&answer.name);
-        let accepted = answer.partitions.iter().filter(|partition| partition.error_code == 0);
+    response.responses.iter().any(|topic_response| {
+        let topic = image.topic(&topic_response.name);
+        let accepted = topic_response.partitions.iter().filter(|partition| partition.error_code == 0);
         accepted
             .filter_map(|it| topic?.partition(it.partition_index))
             .any(|it| it.reassignment_awaits_fsync())

@@ -47,19 +47,19 @@ impl Handler for AlterReplicaLogDirs {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        let mut wanted: BTreeMap<StrBytes, BTreeMap<i32, StrBytes>> = BTreeMap::new();
+        let mut target_dirs: BTreeMap<StrBytes, BTreeMap<i32, StrBytes>> = BTreeMap::new();
         for dir in request.dirs {
             for topic in dir.topics {
-                let partitions = wanted.entry(topic.name.0).or_default();
+                let partitions = target_dirs.entry(topic.name.0).or_default();
                 partitions
                     .extend(topic.partitions.into_iter().map(|partition| (partition, dir.path.clone())));
             }
         }
         // As in Kafka, the response omits topics without partitions.
-        wanted.retain(|_, partitions| !partitions.is_empty());
+        target_dirs.retain(|_, partitions| !partitions.is_empty());
         self.replicas.probe_dirs();
         let results: Vec<AlterReplicaLogDirTopicResult> =
-            wanted.into_iter().map(|(name, partitions)| self.alter(name, partitions)).collect();
+            target_dirs.into_iter().map(|(name, partitions)| self.alter(name, partitions)).collect();
         let count =
             results.iter().flat_map(|topic| &topic.partitions).filter(|one| one.error_code == 0).count();
         if count > 0 {
@@ -179,9 +179,12 @@ mod tests {
         }
 
         /// Returns name, error code, cordoned flag and partitions of each dir.
-        async fn describe(&self, wanted: Option<&[(&str, &[i32])]>) -> Vec<(String, i16, bool, Vec<i32>)> {
+        async fn describe(
+            &self,
+            target_dirs: Option<&[(&str, &[i32])]>,
+        ) -> Vec<(String, i16, bool, Vec<i32>)> {
             let dirs: Vec<_> = ["a", "b", "c", "d"].map(|name| self.path(name)).into();
-            let topics = wanted.map(|topics| {
+            let topics = target_dirs.map(|topics| {
                 let topic = |(name, partitions): &(&str, &[i32])| {
                     DescribableLogDirTopic::default()
                         .with_topic(TopicName(StrBytes::from_string((*name).to_owned())))

@@ -47,8 +47,8 @@ impl Handler for AlterShareGroupOffsets {
         }
         let ValidatedOffsets { results, offsets } =
             ValidatedOffsets::new(ctx, &self.0.image.get(), request.topics);
-        let question = AlterShareOffsets { group_id: shared(&request.group_id), topics: offsets };
-        ask_as_client(ctx, &self.0.coordinators, &request.group_id, question).map(
+        let command = AlterShareOffsets { group_id: shared(&request.group_id), topics: offsets };
+        ask_as_client(ctx, &self.0.coordinators, &request.group_id, command).map(
             move |outcome| match flatten(outcome) {
                 Ok(failed) => LARGE_GROUP_RESPONSES.run(|| response(results, &failed)),
                 Err(error) => refusal(&error),
@@ -67,42 +67,42 @@ struct ValidatedOffsets {
 impl ValidatedOffsets {
     /// Checks that each partition exists, that the client may read it, and that its offset is valid.
     fn new(ctx: &RequestContext, image: &Image, topics: Vec<NamedTopic>) -> Self {
-        let mut plan = Self::default();
+        let mut validated = Self::default();
         for named in topics {
-            let found = match ctx.allows(Operation::Read, Resource::topic(&named.topic_name)) {
+            let image_topic = match ctx.allows(Operation::Read, Resource::topic(&named.topic_name)) {
                 true => image.topic(&named.topic_name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
                 false => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
             };
             let mut result =
-                Topic::default().with_topic_id(found.map(|topic| topic.id.0).unwrap_or_default());
-            for wanted in &named.partitions {
-                let mut partition = Partition::default().with_partition_index(wanted.partition_index);
-                match found {
+                Topic::default().with_topic_id(image_topic.map(|topic| topic.id.0).unwrap_or_default());
+            for requested in &named.partitions {
+                let mut partition = Partition::default().with_partition_index(requested.partition_index);
+                match image_topic {
                     Err(code) => fail(&mut partition, &code.into()),
-                    Ok(topic) if topic.partition(wanted.partition_index).is_none() => {
+                    Ok(topic) if topic.partition(requested.partition_index).is_none() => {
                         fail(&mut partition, &ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into());
                     }
-                    Ok(_) if wanted.start_offset < UNKNOWN_START => {
+                    Ok(_) if requested.start_offset < UNKNOWN_START => {
                         let text = "The start offset must not be below -1.";
                         fail(&mut partition, &ApiError::new(ErrorCode::INVALID_REQUEST, text));
                     }
                     Ok(topic) => {
                         let new = || StartOffsets { name: topic.name.clone(), partitions: BTreeMap::new() };
-                        let offsets = plan.offsets.entry(topic.id).or_insert_with(new);
-                        offsets.partitions.insert(wanted.partition_index, wanted.start_offset);
+                        let offsets = validated.offsets.entry(topic.id).or_insert_with(new);
+                        offsets.partitions.insert(requested.partition_index, requested.start_offset);
                     }
                 }
                 result.partitions.push(partition);
             }
             // As in Kafka, a refused topic appears in the response only if it has partitions to carry the
             // error.
-            if found.is_ok() || !result.partitions.is_empty() {
-                plan.results.push(result.with_topic_name(named.topic_name));
+            if image_topic.is_ok() || !result.partitions.is_empty() {
+                validated.results.push(result.with_topic_name(named.topic_name));
             }
         }
         // Sort refused topics first, which are the ones without an id.
-        plan.results.sort_by_key(|topic| !topic.topic_id.is_nil());
-        plan
+        validated.results.sort_by_key(|topic| !topic.topic_id.is_nil());
+        validated
     }
 }
 
@@ -142,11 +142,11 @@ mod tests {
     };
 
     fn named(name: &str, offsets: &[(i32, i64)]) -> NamedTopic {
-        let wanted = |&(index, offset): &(i32, i64)| {
+        let requested = |&(index, offset): &(i32, i64)| {
             Wanted::default().with_partition_index(index).with_start_offset(offset)
         };
         let topic = NamedTopic::default().with_topic_name(TopicName(wire(name)));
-        topic.with_partitions(offsets.iter().map(wanted).collect())
+        topic.with_partitions(offsets.iter().map(requested).collect())
     }
 
     fn codes(topics: &[Topic]) -> Vec<(&str, Vec<i16>)> {
@@ -157,11 +157,11 @@ mod tests {
     #[test]
     fn passes_on_only_offsets_of_existing_partitions() {
         let topics = vec![named("t", &[(0, 5), (1, 6), (2, -2), (3, 7), (-1, 8)]), named("none", &[(0, 5)])];
-        let plan = ValidatedOffsets::new(&context(91, 0), &image_with_topics(&["t"], 3), topics);
+        let validated = ValidatedOffsets::new(&context(91, 0), &image_with_topics(&["t"], 3), topics);
         let offsets = StartOffsets { name: "t".into(), partitions: [(0, 5), (1, 6)].into() };
-        assert_eq!(plan.offsets, BTreeMap::from([(topic_partition(1, 0).topic, offsets)]));
+        assert_eq!(validated.offsets, BTreeMap::from([(topic_partition(1, 0).topic, offsets)]));
         let failed = BTreeMap::from([(topic_partition(1, 1), ErrorCode::COORDINATOR_NOT_AVAILABLE.into())]);
-        let response = response(plan.results, &failed);
+        let response = response(validated.results, &failed);
         assert_eq!(codes(&response.responses), [("none", vec![3]), ("t", vec![0, 15, 42, 3, 3])]);
     }
 
@@ -169,8 +169,8 @@ mod tests {
     fn hides_topics_when_client_may_not_read_them() {
         let ctx = RequestContext { authorizer: allowing(Operation::Describe, "t"), ..context(91, 0) };
         let topics = vec![named("t", &[(0, 5)]), named("none", &[(0, 5)])];
-        let plan = ValidatedOffsets::new(&ctx, &image_with_topics(&["t"], 1), topics);
-        assert_eq!(codes(&plan.results), [("t", vec![29]), ("none", vec![29])]);
-        assert!(plan.offsets.is_empty() && plan.results[0].topic_id.is_nil());
+        let validated = ValidatedOffsets::new(&ctx, &image_with_topics(&["t"], 1), topics);
+        assert_eq!(codes(&validated.results), [("t", vec![29]), ("none", vec![29])]);
+        assert!(validated.offsets.is_empty() && validated.results[0].topic_id.is_nil());
     }
 }

@@ -44,11 +44,11 @@ impl Handler for BrokerHeartbeat {
         let from = ctx.peer.ip();
         self.connections.heartbeat(ctx.connection, id, epoch);
         if ctx.client.is_proxied() {
-            self.connections.proxied(ctx.peer.ip());
+            self.connections.record_proxy(ctx.peer.ip());
         }
         let warnings = self.warnings.clone();
-        let answer = submit(&*self.quorum, ctx, request.clone()).inspect(move |answer| {
-            if let Ok(response) = answer
+        let result = submit(&*self.quorum, ctx, request.clone()).inspect(move |result| {
+            if let Ok(response) = result
                 && is_unknown_broker(ErrorCode(response.error_code))
             {
                 let code = ErrorCode(response.error_code);
@@ -58,7 +58,7 @@ impl Handler for BrokerHeartbeat {
                 );
             }
         });
-        answer.reply_to(request, ctx.api_version)
+        result.reply_to(request, ctx.api_version)
     }
 }
 

@@ -160,7 +160,7 @@ async fn run_tasks() {
 #[tokio::test(start_paused = true)]
 async fn metadata_waits_for_a_probe_of_the_leader_it_names() {
     let broker = broker();
-    let connection = broker.health.connected((2, 20));
+    let connection = broker.health.add_connection((2, 20));
     let asked = tokio::spawn(answer(broker.ask(topic("foo"))));
     connection.wait_until_needed().await;
     run_tasks().await;
@@ -182,7 +182,7 @@ async fn metadata_waits_for_a_probe_of_the_leader_it_names() {
 #[tokio::test(start_paused = true)]
 async fn metadata_names_the_new_leader_if_lost_meanwhile() {
     let broker = broker();
-    let connection = broker.health.connected((2, 20));
+    let connection = broker.health.add_connection((2, 20));
     let asked = tokio::spawn(answer(broker.ask(topic("foo"))));
     connection.wait_until_needed().await;
     broker.health.mark_missing((2, 20));
@@ -196,7 +196,7 @@ async fn metadata_names_the_new_leader_if_lost_meanwhile() {
 #[tokio::test(start_paused = true)]
 async fn metadata_waits_only_once_for_a_stalled_broker() {
     let broker = broker();
-    let connection = broker.health.connected((2, 20));
+    let connection = broker.health.add_connection((2, 20));
     let asked = tokio::spawn(answer(broker.ask(topic("foo"))));
     connection.wait_until_needed().await;
     connection.record_timeout();

@@ -66,15 +66,15 @@ impl Handler for BrokerRegistration {
         let image = self.image.clone();
         let from = ctx.peer.ip();
         let refused = request.clone();
-        let answer = submit(&*self.quorum, ctx, request.clone()).inspect(move |answer| {
-            if let Ok(response) = answer
+        let result = submit(&*self.quorum, ctx, request.clone()).inspect(move |result| {
+            if let Ok(response) = result
                 && response.error_code != ErrorCode::NONE.0
             {
                 let why = registration_refusal(&image.load(), &refused, ErrorCode(response.error_code));
                 warn!("{why}. The request came from {from}");
             }
         });
-        answer.reply_to(request, ctx.api_version)
+        result.reply_to(request, ctx.api_version)
     }
 }
 

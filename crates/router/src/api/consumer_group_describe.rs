@@ -42,14 +42,14 @@ impl Handler for ConsumerGroupDescribe {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
-        let found = self.0.describe(ctx, &request.group_ids, DescribeConsumerGroup);
+        let results = self.0.describe(ctx, &request.group_ids, DescribeConsumerGroup);
         let ctx = ctx.clone();
         let image = self.0.image.clone();
         let with_operations = request.include_authorized_operations;
-        found.map(move |found| {
-            let viewer = GroupDescriber { ctx: &ctx, image: &image.get(), with_operations };
-            let groups =
-                LARGE_GROUP_RESPONSES.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());
+        results.map(move |results| {
+            let describer = GroupDescriber { ctx: &ctx, image: &image.get(), with_operations };
+            let groups = LARGE_GROUP_RESPONSES
+                .run(|| results.into_iter().map(|one| describer.describe(one)).collect());
             Response::default().with_groups(groups)
         })
     }
@@ -63,25 +63,25 @@ struct GroupDescriber<'a> {
 }
 
 impl GroupDescriber<'_> {
-    fn describe(&self, found: GroupResult<DescribedConsumerGroup>) -> DescribedGroup {
-        let (id, group) = found;
+    fn describe(&self, result: GroupResult<DescribedConsumerGroup>) -> DescribedGroup {
+        let (id, group) = result;
         let described = group.and_then(|group| self.group(&id, &group)).unwrap_or_else(|error| {
             DescribedGroup::default().with_error_code(error.code.0).with_error_message(message(&error))
         });
         described.with_group_id(id)
     }
 
-    fn group(&self, id: &str, found: &DescribedConsumerGroup) -> Result<DescribedGroup, ApiError> {
-        let members: Vec<Member> = found.group.members.iter().map(|member| self.member(member)).collect();
+    fn group(&self, id: &str, described: &DescribedConsumerGroup) -> Result<DescribedGroup, ApiError> {
+        let members: Vec<Member> = described.group.members.iter().map(|member| self.member(member)).collect();
         // As in Kafka, the client needs Describe on the assigned topics, but not on the subscribed ones.
         let assignments = members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
         let topics = assignments.flat_map(|assignment| &assignment.topic_partitions);
         check_described(self.ctx, topics.map(|topic| topic.topic_name.as_str()))?;
         let mut group = DescribedGroup::default()
-            .with_group_state(wire(found.group.state.name()))
-            .with_group_epoch(found.group.epoch)
-            .with_assignment_epoch(found.group.target_epoch)
-            .with_assignor_name(wire(found.assignor.name()))
+            .with_group_state(wire(described.group.state.name()))
+            .with_group_epoch(described.group.epoch)
+            .with_assignment_epoch(described.group.target_epoch)
+            .with_assignor_name(wire(described.assignor.name()))
             .with_members(members);
         if self.with_operations {
             group.authorized_operations = self.ctx.authorized_operations(Resource::group(id));
@@ -90,15 +90,15 @@ impl GroupDescriber<'_> {
     }
 
     fn member(&self, member: &MemberView<Consumer>) -> Member {
-        let MemberView { id, profile, current, target } = member;
-        let subscription = &profile.details;
+        let MemberView { id, metadata, current, target } = member;
+        let subscription = &metadata.details;
         Member::default()
             .with_member_id(wire(id))
-            .with_instance_id(wire_option(profile.instance_id.as_ref()))
-            .with_rack_id(wire_option(profile.rack_id.as_ref()))
+            .with_instance_id(wire_option(metadata.instance_id.as_ref()))
+            .with_rack_id(wire_option(metadata.rack_id.as_ref()))
             .with_member_epoch(current.epoch)
-            .with_client_id(wire(&profile.client_id))
-            .with_client_host(wire(&profile.client_host))
+            .with_client_id(wire(&metadata.client_id))
+            .with_client_host(wire(&metadata.client_host))
             .with_subscribed_topic_names(
                 subscription.topics.iter().map(|name| TopicName(wire(name))).collect(),
             )
@@ -152,7 +152,7 @@ mod tests {
         };
         let member = MemberView {
             id: "m".into(),
-            profile: Arc::default(),
+            metadata: Arc::default(),
             current: Arc::new(current),
             target: Arc::new([tp(5, 1)].into()),
         };
@@ -162,11 +162,12 @@ mod tests {
             target_epoch: 3,
             members: vec![member],
         };
-        let found = DescribedConsumerGroup { group, assignor: Assignor::Uniform };
+        let result = DescribedConsumerGroup { group, assignor: Assignor::Uniform };
         let mut image = Image::new();
         let topic = TopicRecord::default().with_name("t".into()).with_topic_id(Uuid::from_u128(5));
         image.apply(&MetadataEntry::at_level(topic, 33));
-        GroupDescriber { ctx, image: &image, with_operations: true }.describe((GroupId(wire("g")), Ok(found)))
+        GroupDescriber { ctx, image: &image, with_operations: true }
+            .describe((GroupId(wire("g")), Ok(result)))
     }
 
     #[test]

@@ -59,9 +59,9 @@ impl Handler for ConsumerGroupHeartbeat {
         if !may_describe(ctx, request.subscribed_topic_names.iter().flatten().map(|name| name.as_str())) {
             return Reply::Now(refusal(&ErrorCode::TOPIC_AUTHORIZATION_FAILED.into()));
         }
-        let answer = ask_as_client(ctx, &self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
+        let reply = ask_as_client(ctx, &self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
         // The coordinator has its own copy of the data, so the request's frame can be freed.
-        answer.map(|outcome| flatten(outcome).map_or_else(|error| refusal(&error), response)).holding(0)
+        reply.map(|outcome| flatten(outcome).map_or_else(|error| refusal(&error), response)).holding(0)
     }
 }
 
@@ -81,7 +81,7 @@ fn heartbeat(ctx: &RequestContext, request: &Request) -> ConsumerHeartbeat {
         regex_error: pattern.and_then(|pattern| PATTERNS.run(|| regex_error(pattern))),
         regex,
         assignor: request.server_assignor.as_ref().map(shared),
-        owned: owned(request),
+        owned: owned_partitions(request),
         may_describe: topic_filter(ctx),
     }
 }
@@ -98,7 +98,7 @@ fn regex_error(pattern: &str) -> Option<Arc<str>> {
 }
 
 /// Returns the partitions that the member reports as its own. `None` if the request has no list.
-fn owned(request: &Request) -> Option<BTreeSet<TopicPartitionId>> {
+fn owned_partitions(request: &Request) -> Option<BTreeSet<TopicPartitionId>> {
     let topics = request.topic_partitions.as_ref()?;
     // A joining member must not list any owned topic, even one without partitions. Returning `None` gives it
     // the same error as a null list.
@@ -127,15 +127,15 @@ fn refusal(error: &ApiError) -> Response {
     Response::default().with_error_code(error.code.0).with_error_message(message(error))
 }
 
-fn response(answer: ConsumerHeartbeatResult) -> Response {
-    let assignment = answer.assignment.map(|current| match current.assigned.len() > MAX_INLINE_ASSIGNMENT {
+fn response(result: ConsumerHeartbeatResult) -> Response {
+    let assignment = result.assignment.map(|current| match current.assigned.len() > MAX_INLINE_ASSIGNMENT {
         true => LARGE_GROUP_RESPONSES.run(|| assignment(&current)),
         false => assignment(&current),
     });
     Response::default()
-        .with_member_id(Some(wire(&answer.member_id)))
-        .with_member_epoch(answer.member_epoch)
-        .with_heartbeat_interval_ms(answer.heartbeat_interval_ms)
+        .with_member_id(Some(wire(&result.member_id)))
+        .with_member_epoch(result.member_epoch)
+        .with_heartbeat_interval_ms(result.heartbeat_interval_ms)
         .with_assignment(assignment)
 }
 
@@ -180,9 +180,12 @@ mod tests {
     fn drops_owned_partitions_when_member_joins() {
         let topic = Owned::default().with_topic_id(Uuid::from_u128(5)).with_partitions(vec![2, 0, 2]);
         let join = Request::default().with_topic_partitions(Some(vec![topic]));
-        assert_eq!(owned(&join), None);
-        assert_eq!(owned(&join.with_member_epoch(1)), Some([tp(5, 0), tp(5, 2)].into()));
-        assert_eq!(owned(&Request::default().with_topic_partitions(Some(Vec::new()))), Some(BTreeSet::new()));
+        assert_eq!(owned_partitions(&join), None);
+        assert_eq!(owned_partitions(&join.with_member_epoch(1)), Some([tp(5, 0), tp(5, 2)].into()));
+        assert_eq!(
+            owned_partitions(&Request::default().with_topic_partitions(Some(Vec::new()))),
+            Some(BTreeSet::new())
+        );
     }
 
     #[test]

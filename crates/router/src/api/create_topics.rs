@@ -51,10 +51,11 @@ impl ControllerRequest for CreateTopicsRequest {
             Self::default().with_topics(topics).refuse(ctx.api_version, &error).topics
         };
         // The response includes the configs of the new topics, which require DescribeConfigs.
-        let sees = |topic: &&CreatableTopic| {
+        let may_describe_configs = |topic: &&CreatableTopic| {
             ctx.would_allow(Operation::DescribeConfigs, Resource::topic(&topic.name))
         };
-        let hidden: HashSet<String> = self.topics.iter().filter(|it| !sees(it)).map(topic).collect();
+        let hidden: HashSet<String> =
+            self.topics.iter().filter(|it| !may_describe_configs(it)).map(topic).collect();
         if refused.is_empty() && hidden.is_empty() {
             return Authorization::Pass;
         }

@@ -41,11 +41,14 @@ type PartitionDeletion = (TopicKey, i32, Result<Deleted, ErrorCode>);
 impl DeleteRecords {
     /// Deletes records and syncs the new log start offsets to disk, which blocks the thread. Returns a
     /// pending acknowledgement for each successful deletion.
-    fn delete(&self, wanted: BTreeMap<(TopicKey, i32), Offset>) -> (Vec<PartitionDeletion>, Vec<PendingAck>) {
-        let found: Vec<_> = wanted.keys().map(|(topic, partition)| self.find(topic, *partition)).collect();
-        let permitted = found.iter().zip(wanted.values());
+    fn delete(
+        &self,
+        offsets: BTreeMap<(TopicKey, i32), Offset>,
+    ) -> (Vec<PartitionDeletion>, Vec<PendingAck>) {
+        let lookup: Vec<_> = offsets.keys().map(|(topic, partition)| self.find(topic, *partition)).collect();
+        let permitted = lookup.iter().zip(offsets.values());
         let deletions: Vec<(&Replica, Offset)> =
-            permitted.filter_map(|(found, before)| Some((&**found.as_ref().ok()?, *before))).collect();
+            permitted.filter_map(|(lookup, before)| Some((&**lookup.as_ref().ok()?, *before))).collect();
         let mut results = self.replicas.delete_records(&deletions).into_iter();
         let mut pending_acks = Vec::with_capacity(deletions.len());
         let mut outcome = |replica: Arc<Replica>| {
@@ -54,19 +57,19 @@ impl DeleteRecords {
             let low_watermark = replica.low_watermark();
             Ok((replica, low_watermark))
         };
-        let outcomes = wanted.into_keys().zip(found);
+        let outcomes = offsets.into_keys().zip(lookup);
         let outcomes =
-            outcomes.map(|((topic, partition), found)| (topic, partition, found.and_then(&mut outcome)));
+            outcomes.map(|((topic, partition), lookup)| (topic, partition, lookup.and_then(&mut outcome)));
         (outcomes.collect(), pending_acks)
     }
 
     /// Returns this broker's replica, unless clients may not delete records of the topic.
     fn find(&self, topic: &str, partition: i32) -> Result<Arc<Replica>, ErrorCode> {
         let image = self.replicas.image();
-        let known = TopicRef::Name(topic).find(&image)?;
+        let image_topic = TopicRef::Name(topic).find(&image)?;
         let Some(replica) = self.replicas.topic(topic).and_then(|topic| topic.partition(partition).cloned())
         else {
-            return Err(not_hosted_error(known, partition));
+            return Err(not_hosted_error(image_topic, partition));
         };
         if is_protected_topic(topic) || is_owned_by_registry(&self.replicas, topic) {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
@@ -84,9 +87,9 @@ impl Handler for DeleteRecords {
         let topics = &mut request.topics;
         let denied = ctx.take_denied(Operation::Delete, topics, |topic| Resource::topic(&topic.name));
         Authorization::without(denied, |response: &mut DeleteRecordsResponse, denied| {
-            let refused = |asked: &DeleteRecordsPartition| {
+            let refused = |partition: &DeleteRecordsPartition| {
                 DeleteRecordsPartitionResult::default()
-                    .with_partition_index(asked.partition_index)
+                    .with_partition_index(partition.partition_index)
                     .with_low_watermark(NO_LOW_WATERMARK)
                     .with_error_code(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
             };
@@ -100,31 +103,31 @@ impl Handler for DeleteRecords {
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let timeout = millis(request.timeout_ms);
         // If the request names a partition twice, the last offset wins.
-        let mut wanted = BTreeMap::new();
+        let mut offsets = BTreeMap::new();
         for topic in request.topics {
             let name = TopicKey::from(topic.name);
             for partition in topic.partitions {
-                wanted.insert((name.clone(), partition.partition_index), partition.offset);
+                offsets.insert((name.clone(), partition.partition_index), partition.offset);
             }
         }
-        let (done, pending_acks) = self.delete(wanted);
+        let (deletions, pending_acks) = self.delete(offsets);
         if pending_acks.iter().all(|pending_ack| pending_ack.ready().is_some()) {
             let codes = pending_acks.iter().filter_map(PendingAck::ready).collect();
-            return Reply::Now(response(done, codes));
+            return Reply::Now(response(deletions, codes));
         }
         Reply::later(async move {
             let codes = PendingAck::wait_all(&pending_acks, timeout).await;
-            response(done, codes)
+            response(deletions, codes)
         })
     }
 }
 
 /// `codes` are the results of the successful deletions, in their order.
-fn response(done: Vec<PartitionDeletion>, codes: Vec<ErrorCode>) -> DeleteRecordsResponse {
+fn response(deletions: Vec<PartitionDeletion>, codes: Vec<ErrorCode>) -> DeleteRecordsResponse {
     let mut codes = codes.into_iter();
     let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
     let mut last = None;
-    for (name, partition, deleted) in done {
+    for (name, partition, deleted) in deletions {
         let (code, low_watermark) = match deleted {
             Err(code) => (code, NO_LOW_WATERMARK),
             Ok((replica, low_watermark)) => match codes.next().unwrap_or(ErrorCode::NONE) {

@@ -47,8 +47,8 @@ impl Handler for DeleteShareGroupOffsets {
         let results = check(ctx, &self.0.image.get(), &request.topics);
         let topics =
             results.iter().filter(|topic| topic.error_code == 0).map(|topic| TopicId(topic.topic_id));
-        let question = DeleteShareOffsets { group_id: shared(&request.group_id), topics: topics.collect() };
-        ask(&self.0.coordinators, &request.group_id, question).map(move |outcome| match flatten(outcome) {
+        let command = DeleteShareOffsets { group_id: shared(&request.group_id), topics: topics.collect() };
+        ask(&self.0.coordinators, &request.group_id, command).map(move |outcome| match flatten(outcome) {
             Ok(failed) => LARGE_GROUP_RESPONSES.run(|| response(results, &failed)),
             Err(error) => refusal(&error),
         })

@@ -26,7 +26,7 @@ impl StateApi for DeleteShareGroupState {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const FAILURE: &'static str = "Unable to delete share group state";
 
-    fn question(key: ShareKey, _: PartitionData) -> Result<Delete, ApiError> {
+    fn to_command(key: ShareKey, _: PartitionData) -> Result<Delete, ApiError> {
         Ok(Delete { key })
     }
 }

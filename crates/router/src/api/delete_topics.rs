@@ -64,16 +64,20 @@ impl Handler for DeleteTopics {
             let by_id = if topic.name.is_none() { image.topic_by_id(TopicId(topic.topic_id)) } else { None };
             let error = match (&topic.name, by_id) {
                 (Some(name), _) => denial(ctx, &image, name),
-                (None, Some(known)) => denial(ctx, &image, &known.name),
+                (None, Some(image_topic)) => denial(ctx, &image, &image_topic.name),
                 // The controller refuses topics without name and id.
                 (None, None) if topic.topic_id.is_nil() => None,
                 (None, None) => Some(ApiError::new(ErrorCode::UNKNOWN_TOPIC_ID, UNKNOWN_ID)),
             };
             let Some(error) = error else { return true };
             // Reveal the name behind a topic id only to clients that may describe the topic.
-            let shown =
-                by_id.filter(|known| ctx.would_allow(Operation::Describe, Resource::topic(&known.name)));
-            let name = topic.name.clone().or_else(|| shown.map(|known| TopicName(wire(&known.name))));
+            let describable = by_id.filter(|image_topic| {
+                ctx.would_allow(Operation::Describe, Resource::topic(&image_topic.name))
+            });
+            let name = topic
+                .name
+                .clone()
+                .or_else(|| describable.map(|image_topic| TopicName(wire(&image_topic.name))));
             refused.push(failed(name.as_ref(), topic.topic_id, &error));
             false
         });

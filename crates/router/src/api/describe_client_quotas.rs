@@ -45,8 +45,8 @@ impl Handler for DescribeClientQuotas {
     }
 
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        let wanted = match parse_filter(&request.components) {
-            Ok(wanted) => wanted,
+        let filter = match parse_filter(&request.components) {
+            Ok(filter) => filter,
             Err(error) => return Reply::Now(refused(&error)),
         };
         let image = self.image.load();
@@ -54,7 +54,7 @@ impl Handler for DescribeClientQuotas {
         let mut last: Option<&QuotaEntity> = None;
         // The quotas of one entity are adjacent in the map.
         for ((entity, key), quota) in image.security.quotas.iter() {
-            if !accepts(&wanted, request.strict, entity) {
+            if !accepts(&filter, request.strict, entity) {
                 continue;
             }
             if last != Some(entity) {
@@ -86,13 +86,13 @@ fn refused(error: &ApiError) -> DescribeClientQuotasResponse {
 /// INVALID_REQUEST or UNSUPPORTED_VERSION with Kafka's texts.
 fn parse_filter(components: &[ComponentData]) -> Result<BTreeMap<&str, Match<'_>>, ApiError> {
     let invalid = |text: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));
-    let mut wanted = BTreeMap::new();
+    let mut filter = BTreeMap::new();
     for component in components {
         let kind = component.entity_type.as_str();
         if kind.is_empty() {
             return invalid("Invalid empty entity type.".into());
         }
-        if wanted.contains_key(kind) {
+        if filter.contains_key(kind) {
             return invalid(format!("Entity type {kind} cannot appear more than once in the filter."));
         }
         if !matches!(kind, "user" | "client-id" | "ip") {
@@ -118,26 +118,26 @@ fn parse_filter(components: &[ComponentData]) -> Result<BTreeMap<&str, Match<'_>
             }
             (other, _) => return invalid(format!("Unknown match type {other}")),
         };
-        wanted.insert(kind, how);
+        filter.insert(kind, how);
     }
-    if wanted.contains_key("ip") && wanted.len() > 1 {
+    if filter.contains_key("ip") && filter.len() > 1 {
         return invalid(
             "Invalid entity filter component combination. IP filter component should not be used with user or clientId \
              filter component."
                 .into(),
         );
     }
-    Ok(wanted)
+    Ok(filter)
 }
 
 /// True if the entity matches every component of the filter and, with `strict`, has no others.
-fn accepts(wanted: &BTreeMap<&str, Match<'_>>, strict: bool, entity: &QuotaEntity) -> bool {
+fn accepts(filter: &BTreeMap<&str, Match<'_>>, strict: bool, entity: &QuotaEntity) -> bool {
     let has = |(kind, how): (&&str, &Match<'_>)| {
         entity
             .iter()
             .any(|(own, name)| own == kind && (*how == Match::Any || *how == Match::Name(name.as_deref())))
     };
-    (!strict || entity.len() == wanted.len()) && wanted.iter().all(has)
+    (!strict || entity.len() == filter.len()) && filter.iter().all(has)
 }
 
 #[cfg(test)]

@@ -43,8 +43,8 @@ impl Handler for DescribeCluster {
             return Reply::Now(refused);
         }
         let image = self.image.load();
-        let shown = image.brokers.values().filter(|broker| !broker.fenced || request.include_fenced_brokers);
-        let brokers = shown.filter_map(|broker| {
+        let listed = image.brokers.values().filter(|broker| !broker.fenced || request.include_fenced_brokers);
+        let brokers = listed.filter_map(|broker| {
             let endpoint = broker.listener(&ctx.listener)?;
             let rack = broker.rack.as_deref().map(wire);
             Some(
@@ -56,33 +56,37 @@ impl Handler for DescribeCluster {
                     .with_is_fenced(broker.fenced),
             )
         });
-        let asked = request.include_cluster_authorized_operations;
+        let with_operations = request.include_cluster_authorized_operations;
         Reply::Now(
             DescribeClusterResponse::default()
                 .with_cluster_id(self.cluster_id.clone())
                 .with_controller_id(BrokerId(any_broker(&image, ctx)))
                 .with_brokers(brokers.collect())
                 .with_endpoint_type(BROKERS)
-                .with_cluster_authorized_operations(if asked { ctx.cluster_operations() } else { OMITTED }),
+                .with_cluster_authorized_operations(if with_operations {
+                    ctx.cluster_operations()
+                } else {
+                    OMITTED
+                }),
         )
     }
 }
 
-/// Returns an error response if the requested endpoint type differs from `known`, the type of this listener.
-/// Returns `None` if the type matches.
+/// Returns an error response if the requested endpoint type differs from `listener_type`, the type of this
+/// listener. Returns `None` if the type matches.
 pub(crate) fn refuse(
     request: &DescribeClusterRequest,
-    known: i8,
+    listener_type: i8,
     version: i16,
 ) -> Option<DescribeClusterResponse> {
     let name = |kind| if kind == BROKERS { "BROKER" } else { "CONTROLLER" };
     let (code, message) = match request.endpoint_type {
-        kind if kind == known => return None,
+        kind if kind == listener_type => return None,
         BROKERS | CONTROLLERS => (
             ErrorCode::MISMATCHED_ENDPOINT_TYPE,
             format!(
                 "The request was sent to an endpoint of type {}, but we wanted an endpoint of type {}",
-                name(known),
+                name(listener_type),
                 name(request.endpoint_type)
             ),
         ),

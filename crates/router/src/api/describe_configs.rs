@@ -65,7 +65,7 @@ impl DescribeConfigs {
     /// Checks that this node can describe a resource.
     fn check(&self, image: &Image, kind: ResourceType, name: &str) -> Result<(), ApiError> {
         let invalid = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
-        let own = self.node_id;
+        let node_id = self.node_id;
         match kind {
             ResourceType::TOPIC => {
                 let bad = |message| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message);
@@ -78,11 +78,11 @@ impl DescribeConfigs {
             ResourceType::BROKER if name.is_empty() => Ok(()),
             ResourceType::BROKER_LOGGER if name.is_empty() => invalid("Broker id must not be empty".into()),
             ResourceType::BROKER | ResourceType::BROKER_LOGGER => match name.parse::<NodeId>() {
-                Ok(id) if id == own => Ok(()),
+                Ok(id) if id == node_id => Ok(()),
                 Ok(_) if kind == ResourceType::BROKER => invalid(format!(
-                    "Unexpected broker id, expected {own} or empty string, but received {name}"
+                    "Unexpected broker id, expected {node_id} or empty string, but received {name}"
                 )),
-                Ok(_) => invalid(format!("Unexpected broker id, expected {own} but received {name}")),
+                Ok(_) => invalid(format!("Unexpected broker id, expected {node_id} but received {name}")),
                 Err(_) => invalid(format!("Broker id must be an integer, but it is: {name}")),
             },
             ResourceType::CLIENT_METRICS if name.is_empty() => {
@@ -97,14 +97,14 @@ impl DescribeConfigs {
     /// Returns all entries of a valid resource.
     fn entries(
         &self,
-        (kind, is_default, own): EntriesCacheKey<'_>,
+        (kind, is_default, overrides): EntriesCacheKey<'_>,
         layers: &Layers,
         request: &DescribeConfigsRequest,
     ) -> Vec<DescribeConfigsResourceResult> {
         let entries = match kind {
-            ResourceType::TOPIC => describe_topic(own, layers),
-            ResourceType::GROUP => describe_group(own, layers),
-            ResourceType::CLIENT_METRICS => describe_client_metrics(own),
+            ResourceType::TOPIC => describe_topic(overrides, layers),
+            ResourceType::GROUP => describe_group(overrides, layers),
+            ResourceType::CLIENT_METRICS => describe_client_metrics(overrides),
             ResourceType::BROKER_LOGGER => return self.loggers.describe(),
             _ if is_default => describe_broker_default(layers),
             _ => describe_broker(layers),
@@ -160,8 +160,8 @@ impl Handler for DescribeConfigs {
             if let Err(error) = self.check(&image, kind, name) {
                 return result.with_error_code(error.code.0).with_error_message(message(&error));
             }
-            let own: &ConfigValues = configs.get(&ConfigResource { kind, name: name.into() });
-            let key = (kind, name.is_empty(), own);
+            let overrides: &ConfigValues = configs.get(&ConfigResource { kind, name: name.into() });
+            let key = (kind, name.is_empty(), overrides);
             let entries = described.entry(key).or_insert_with(|| self.entries(key, &layers, &request));
             result.with_configs(requested_entries(entries, resource))
         });
@@ -171,7 +171,7 @@ impl Handler for DescribeConfigs {
 
 /// Merges duplicate resources, so that a small request cannot cause a huge response. Brokers are compared by
 /// their parsed id, because an id has several spellings (`1`, `01`).
-fn dedup_resources(asked: &[DescribeConfigsResource]) -> Vec<DescribeConfigsResource> {
+fn dedup_resources(resources: &[DescribeConfigsResource]) -> Vec<DescribeConfigsResource> {
     let key = |resource: &DescribeConfigsResource| {
         let kind = resource.resource_type;
         let name = &resource.resource_name;
@@ -179,7 +179,7 @@ fn dedup_resources(asked: &[DescribeConfigsResource]) -> Vec<DescribeConfigsReso
         let number = if is_broker { name.parse::<NodeId>().ok() } else { None };
         (kind, number, number.is_none().then(|| name.clone()))
     };
-    merge_repeats(asked.iter().cloned(), key, |first, repeat| {
+    merge_repeats(resources.iter().cloned(), key, |first, repeat| {
         // A null or empty list requests all keys, so it overrides any other list.
         let first = &mut first.configuration_keys;
         let more = repeat.configuration_keys.filter(|keys| !keys.is_empty());

@@ -48,13 +48,13 @@ impl Handler for DescribeGroups {
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let ctx = ctx.clone();
-        let is_asked = request.include_authorized_operations;
+        let with_operations = request.include_authorized_operations;
         // Describe each group once, so that a small request cannot cause a huge response.
         let groups = distinct(&request.groups);
         let requests = groups.iter().map(|id| shared(id)).map(|id| (id.clone(), DescribeGroup(id)));
         ask_all(&self.coordinators, requests).map(move |outcomes| {
             let groups = groups.iter().zip(outcomes);
-            let operations = |id: &GroupId| match is_asked {
+            let operations = |id: &GroupId| match with_operations {
                 true => ctx.authorized_operations(Resource::group(id)),
                 false => OMITTED,
             };
@@ -78,7 +78,7 @@ fn describe(
     let described = DescribedGroup::default().with_group_id(id.clone());
     match outcome {
         Err(error) => described.with_error_code(error.0),
-        Ok(Ok(group)) => found(described, &group).with_authorized_operations(operations),
+        Ok(Ok(group)) => fill_group(described, &group).with_authorized_operations(operations),
         Ok(Err(error)) if has_group_id_not_found(version) => described
             .with_group_state(wire(DEAD))
             .with_error_code(error.code.0)
@@ -90,7 +90,7 @@ fn describe(
 /// The state of a group that does not exist, or has another type.
 const DEAD: &str = "Dead";
 
-fn found(described: DescribedGroup, group: &Group) -> DescribedGroup {
+fn fill_group(described: DescribedGroup, group: &Group) -> DescribedGroup {
     let member = |member: &Member| {
         DescribedGroupMember::default()
             .with_member_id(wire(&member.member_id))

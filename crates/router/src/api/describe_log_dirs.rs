@@ -48,16 +48,16 @@ impl Handler for DescribeLogDirs {
     }
 
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        let wanted = request.topics.map(|topics| {
-            let mut wanted: HashMap<StrBytes, HashSet<i32>> = HashMap::new();
+        let requested = request.topics.map(|topics| {
+            let mut requested: HashMap<StrBytes, HashSet<i32>> = HashMap::new();
             for topic in topics {
-                wanted.entry(topic.topic.0).or_default().extend(topic.partitions);
+                requested.entry(topic.topic.0).or_default().extend(topic.partitions);
             }
-            wanted
+            requested
         });
-        let is_wanted = |name: &TopicPartition| match &wanted {
+        let is_wanted = |name: &TopicPartition| match &requested {
             None => true,
-            Some(wanted) => wanted
+            Some(requested) => requested
                 .get(name.topic.as_bytes())
                 .is_some_and(|partitions| partitions.contains(&name.partition)),
         };

@@ -32,13 +32,13 @@ impl DescribeProducers {
         let invalid = |message| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message);
         check_topic_name(topic).map_err(invalid)?;
         let image = self.replicas.image();
-        let Some(known) = image.topic(topic) else {
+        let Some(image_topic) = image.topic(topic) else {
             let message = "This server does not host this topic-partition.";
             return Err(ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message));
         };
         let hosted = self.replicas.topic(topic);
         let Some(replica) = hosted.as_ref().and_then(|hosted| hosted.partition(partition)) else {
-            return Err(not_hosted_error(known, partition).into());
+            return Err(not_hosted_error(image_topic, partition).into());
         };
         if replica.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR.into());

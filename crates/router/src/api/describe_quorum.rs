@@ -90,7 +90,7 @@ impl DescribeQuorum {
             .with_topic_name(TopicName(StrBytes::from_static_str(METADATA_TOPIC)))
             .with_partitions(vec![partition]);
         let nodes = if names_directories(version) { nodes(&view) } else { Vec::new() };
-        answer(vec![topic]).with_nodes(nodes)
+        response(vec![topic]).with_nodes(nodes)
     }
 }
 
@@ -135,7 +135,7 @@ fn names_directories(version: i16) -> bool {
     version >= 2
 }
 
-fn answer(topics: Vec<TopicData>) -> DescribeQuorumResponse {
+fn response(topics: Vec<TopicData>) -> DescribeQuorumResponse {
     DescribeQuorumResponse::default().with_error_message(Some(StrBytes::default())).with_topics(topics)
 }
 
@@ -175,7 +175,7 @@ fn refuse_all(
         });
         TopicData::default().with_topic_name(topic.topic_name.clone()).with_partitions(partitions.collect())
     });
-    answer(topics.collect())
+    response(topics.collect())
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ type Summaries = BTreeMap<ShareKey, StateSummary>;
 
 pub(crate) struct DescribeShareGroupOffsets {
     pub(crate) groups: ModernGroups,
-    pub(crate) store: Arc<ShareStateClient>,
+    pub(crate) state_client: Arc<ShareStateClient>,
     pub(crate) log_ends: Arc<OffsetLookup>,
 }
 
@@ -81,14 +81,14 @@ impl Handler for DescribeShareGroupOffsets {
         let mut seen = HashSet::new();
         let named = request.groups.into_iter();
         let named = named.filter(|group| group.topics.is_some() || seen.insert(group.group_id.clone()));
-        let wanted: Vec<RequestedGroup> =
-            named.map(|group| self.wanted(ctx, group.group_id, group.topics)).collect();
+        let requested: Vec<RequestedGroup> =
+            named.map(|group| self.requested_group(ctx, group.group_id, group.topics)).collect();
         let ctx = ctx.clone();
-        let store = self.store.clone();
+        let state_client = self.state_client.clone();
         let log_ends = self.log_ends.clone();
         Reply::later(async move {
-            let mut groups = Vec::with_capacity(wanted.len());
-            for RequestedGroup { mut group, all } in wanted {
+            let mut groups = Vec::with_capacity(requested.len());
+            for RequestedGroup { mut group, all } in requested {
                 if let Some(all) = all {
                     match all.outcome().await {
                         Ok(all) => {
@@ -102,14 +102,16 @@ impl Handler for DescribeShareGroupOffsets {
                 }
                 groups.push(group);
             }
-            let summaries = summaries(&store, LARGE_GROUP_RESPONSES.run(|| keys(&groups, &image))).await;
+            let summaries =
+                summaries(&state_client, LARGE_GROUP_RESPONSES.run(|| keys(&groups, &image))).await;
             let with_lag: BTreeSet<TopicPartitionId> = summaries
                 .iter()
-                .filter(|(_, found)| shows_lag(ctx.api_version) && has_lag(found))
+                .filter(|(_, summary)| shows_lag(ctx.api_version) && has_lag(summary))
                 .map(|(key, _)| key.partition)
                 .collect();
-            let ends = log_ends.of(&image, with_lag, LogBound::HighWatermark).await;
-            LARGE_GROUP_RESPONSES.run(|| groups.iter_mut().for_each(|group| fill(group, &summaries, &ends)));
+            let high_watermarks = log_ends.lookup(&image, with_lag, LogBound::HighWatermark).await;
+            LARGE_GROUP_RESPONSES
+                .run(|| groups.iter_mut().for_each(|group| fill(group, &summaries, &high_watermarks)));
             Response::default().with_groups(groups)
         })
     }
@@ -118,7 +120,12 @@ impl Handler for DescribeShareGroupOffsets {
 impl DescribeShareGroupOffsets {
     /// Authorizes one group of the request. If it names no topics, asks the group coordinator for all its
     /// partitions.
-    fn wanted(&self, ctx: &RequestContext, id: GroupId, topics: Option<Vec<NamedTopic>>) -> RequestedGroup {
+    fn requested_group(
+        &self,
+        ctx: &RequestContext,
+        id: GroupId,
+        topics: Option<Vec<NamedTopic>>,
+    ) -> RequestedGroup {
         let mut group = Group::default();
         let mut all = None;
         match (self.groups.check(ctx, Operation::Describe, &id), topics) {
@@ -179,10 +186,13 @@ fn keys(groups: &[Group], image: &Image) -> Vec<ShareKey> {
     for group in groups.iter().filter(|group| (1..=MAX_GROUP_ID_BYTES).contains(&group.group_id.len())) {
         let id = shared(&group.group_id);
         for topic in &group.topics {
-            let Some(known) = image.topic_by_id(TopicId(topic.topic_id)) else { continue };
+            let Some(image_topic) = image.topic_by_id(TopicId(topic.topic_id)) else { continue };
             let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
-            keys.extend(indexes.filter(|index| known.partition(*index).is_some()).map(|partition| {
-                ShareKey { group: id.clone(), partition: TopicPartitionId { topic: known.id, partition } }
+            keys.extend(indexes.filter(|index| image_topic.partition(*index).is_some()).map(|partition| {
+                ShareKey {
+                    group: id.clone(),
+                    partition: TopicPartitionId { topic: image_topic.id, partition },
+                }
             }));
         }
     }
@@ -190,14 +200,14 @@ fn keys(groups: &[Group], image: &Image) -> Vec<ShareKey> {
 }
 
 /// Reads the state summaries from the share coordinators, omitting the share partitions that fail.
-async fn summaries(store: &Arc<ShareStateClient>, keys: Vec<ShareKey>) -> Summaries {
+async fn summaries(state_client: &Arc<ShareStateClient>, keys: Vec<ShareKey>) -> Summaries {
     let mut summaries = Summaries::new();
     let deadline = Instant::now() + SUMMARIES_TIMEOUT;
     for keys in keys.chunks(SUMMARIES_AT_ONCE) {
-        let asked: Vec<_> = keys.iter().map(|key| store.summary(key)).collect();
-        let answers = join_all(asked).await;
+        let requests: Vec<_> = keys.iter().map(|key| state_client.summary(key)).collect();
+        let results = join_all(requests).await;
         summaries
-            .extend(keys.iter().zip(answers).filter_map(|(key, found)| Some((key.clone(), found.ok()?))));
+            .extend(keys.iter().zip(results).filter_map(|(key, summary)| Some((key.clone(), summary.ok()?))));
         if Instant::now() >= deadline {
             break;
         }
@@ -219,14 +229,14 @@ fn shows_lag(version: i16) -> bool {
 }
 
 /// Writes start offsets and lags into the partitions of a group.
-fn fill(group: &mut Group, summaries: &Summaries, ends: &PartitionOffsets) {
+fn fill(group: &mut Group, summaries: &Summaries, high_watermarks: &PartitionOffsets) {
     let id = shared(&group.group_id);
     for topic in &mut group.topics {
         for partition in &mut topic.partitions {
             let tp =
                 TopicPartitionId { topic: TopicId(topic.topic_id), partition: partition.partition_index };
             if let Some(summary) = summaries.get(&ShareKey { group: id.clone(), partition: tp }) {
-                let end = if has_lag(summary) { ends.get(&tp).copied() } else { None };
+                let end = if has_lag(summary) { high_watermarks.get(&tp).copied() } else { None };
                 fill_partition(partition, summary, end);
             }
         }
@@ -263,8 +273,8 @@ mod tests {
     #[test]
     fn asks_once_for_each_partition_that_exists() {
         let image = image_with_topics(&["a"], 2);
-        let asked = vec![named("none", &[0]), named("a", &[1, 1, 2, -1]), named("a", &[1])];
-        let topics = named_topics(&context(90, 1), &image, asked);
+        let requests = vec![named("none", &[0]), named("a", &[1, 1, 2, -1]), named("a", &[1])];
+        let topics = named_topics(&context(90, 1), &image, requests);
         assert_eq!(
             topics.iter().map(|topic| topic.topic_name.as_str()).collect::<Vec<_>>(),
             ["a", "a", "none"]
@@ -293,9 +303,11 @@ mod tests {
             let key = ShareKey { group: "g".into(), partition: topic_partition(1, partition) };
             (key, StateSummary { state_epoch: 1, leader_epoch: 7, start: 10, finished })
         };
-        let ends = [(0, Ok(100)), (1, Ok(100)), (2, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER))];
-        let ends = PartitionOffsets::from(ends.map(|(partition, end)| (topic_partition(1, partition), end)));
-        fill(&mut group, &Summaries::from([summary(0, 5), summary(1, -1), summary(2, 0)]), &ends);
+        let high_watermarks = [(0, Ok(100)), (1, Ok(100)), (2, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER))];
+        let high_watermarks = PartitionOffsets::from(
+            high_watermarks.map(|(partition, end)| (topic_partition(1, partition), end)),
+        );
+        fill(&mut group, &Summaries::from([summary(0, 5), summary(1, -1), summary(2, 0)]), &high_watermarks);
         let found = group.topics[0].partitions.iter();
         let found: Vec<_> =
             found.map(|it| (it.start_offset, it.leader_epoch, it.lag, it.error_code)).collect();

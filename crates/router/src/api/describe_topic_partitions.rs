@@ -38,13 +38,13 @@ impl Handler for DescribeTopicPartitions {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let image = self.image.load();
-        let (first, start) = match &request.cursor {
+        let (first_topic, start) = match &request.cursor {
             Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index),
             None => ("", 0),
         };
-        let misses =
-            !request.topics.is_empty() && request.topics.iter().all(|topic| topic.name.as_str() != first);
-        if request.cursor.is_some() && (misses || start < 0) {
+        let lacks_cursor_topic = !request.topics.is_empty()
+            && request.topics.iter().all(|topic| topic.name.as_str() != first_topic);
+        if request.cursor.is_some() && (lacks_cursor_topic || start < 0) {
             return Reply::Now(refused(&request));
         }
         let mut names: Vec<&str> = if request.topics.is_empty() {
@@ -52,7 +52,7 @@ impl Handler for DescribeTopicPartitions {
         } else {
             request.topics.iter().map(|topic| topic.name.as_str()).collect()
         };
-        names.retain(|name| *name >= first);
+        names.retain(|name| *name >= first_topic);
         names.sort_unstable();
         names.dedup();
         // A client that requests all topics gets those that it may see.
@@ -72,7 +72,7 @@ impl Handler for DescribeTopicPartitions {
                 response.topics.push(unknown(ctx, name));
                 continue;
             };
-            let from = if name == first { start } else { 0 };
+            let from = if name == first_topic { start } else { 0 };
             let end = topic.partition_count().min(from.saturating_add(left));
             response.topics.push(describe(&image, ctx, topic, from, end));
             left -= (end - from).max(0);
@@ -119,14 +119,14 @@ fn describe(
     from: i32,
     to: i32,
 ) -> DescribeTopicPartitionsResponseTopic {
-    let shown = topic.iter().filter(|(index, _)| (from..to).contains(index));
+    let page = topic.iter().filter(|(index, _)| (from..to).contains(index));
     DescribeTopicPartitionsResponseTopic::default()
         .with_name(Some(topic_name(&topic.name)))
         .with_topic_id(topic.id.0)
         .with_is_internal(is_internal_topic(&topic.name))
         .with_topic_authorized_operations(ctx.authorized_operations(Resource::topic(&topic.name)))
         .with_partitions(
-            shown.map(|(index, partition)| describe_partition(image, ctx, index, partition)).collect(),
+            page.map(|(index, partition)| describe_partition(image, ctx, index, partition)).collect(),
         )
 }
 

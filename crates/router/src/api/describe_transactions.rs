@@ -38,8 +38,9 @@ impl Handler for DescribeTransactions {
         let ctx = ctx.clone();
         Authorization::then(move |response: &mut DescribeTransactionsResponse| {
             for transaction in &mut response.transaction_states {
-                let sees = |topic: &TopicData| ctx.allows(Operation::Describe, Resource::topic(&topic.topic));
-                transaction.topics.retain(sees);
+                let may_describe =
+                    |topic: &TopicData| ctx.allows(Operation::Describe, Resource::topic(&topic.topic));
+                transaction.topics.retain(may_describe);
             }
             response.transaction_states.extend(denied.into_iter().map(|id| {
                 TransactionState::default()

@@ -62,7 +62,7 @@ pub(crate) fn is_forwarded(key: i16) -> bool {
 
 pub(crate) struct Envelope {
     /// Handlers of the forwardable APIs.
-    pub(crate) inner: Arc<DispatchTable>,
+    pub(crate) handlers: Arc<DispatchTable>,
     pub(crate) meter: Arc<QuotaMeter>,
     pub(crate) image: Arc<ImageCell>,
 }
@@ -80,7 +80,11 @@ impl Envelope {
     }
 
     /// Returns the context of the client on whose behalf the inner request runs.
-    fn client(&self, ctx: &RequestContext, request: &EnvelopeRequest) -> Result<RequestContext, ErrorCode> {
+    fn client_context(
+        &self,
+        ctx: &RequestContext,
+        request: &EnvelopeRequest,
+    ) -> Result<RequestContext, ErrorCode> {
         let principal = request.request_principal.clone().and_then(Principal::decode);
         let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
         let address = address(&request.client_host_address).ok_or(ErrorCode::INVALID_REQUEST)?;
@@ -123,36 +127,36 @@ impl Envelope {
         ctx: &RequestContext,
         request: EnvelopeRequest,
     ) -> Result<Reply<Option<Encoded>>, ErrorCode> {
-        let client = self.client(ctx, &request)?;
+        let client = self.client_context(ctx, &request)?;
         let mut body = request.request_data;
-        let head = header::parse(&mut body).map_err(|e| {
+        let inner_header = header::parse(&mut body).map_err(|e| {
             debug!("The request in an envelope cannot be read: {e}");
             ErrorCode::UNSUPPORTED_VERSION
         })?;
-        if !is_forwarded(head.key) {
+        if !is_forwarded(inner_header.key) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        let entry = self.inner.get(head.key).ok_or(ErrorCode::UNSUPPORTED_VERSION)?;
-        if !entry.served.versions.contains(&head.version) {
+        let entry = self.handlers.get(inner_header.key).ok_or(ErrorCode::UNSUPPORTED_VERSION)?;
+        if !entry.served.versions.contains(&inner_header.version) {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
-        let client_id = head.client_id.as_deref().unwrap_or_default();
-        let begin = || self.meter.forwarded(&client.principal, client_id, head.key);
+        let client_id = inner_header.client_id.as_deref().unwrap_or_default();
+        let begin = || self.meter.begin_forwarded_charge(&client.principal, client_id, inner_header.key);
         let charge = entry.has_quotas.then(begin).flatten();
-        let inner = RequestContext {
-            api_key: head.key,
-            api_version: head.version,
-            correlation_id: head.correlation_id,
-            client_id: head.client_id,
+        let inner_ctx = RequestContext {
+            api_key: inner_header.key,
+            api_version: inner_header.version,
+            correlation_id: inner_header.correlation_id,
+            client_id: inner_header.client_id,
             charge,
             ..client
         };
         let arrived = self.meter.clock.monotonic();
-        let reply = entry.serve_inner(&inner, body).map_err(|e| {
+        let reply = entry.serve_inner(&inner_ctx, body).map_err(|e| {
             debug!("The {} request in an envelope cannot be read: {e}", entry.served.name);
             ErrorCode::UNSUPPORTED_VERSION
         });
-        if let Some(charge) = &inner.charge {
+        if let Some(charge) = &inner_ctx.charge {
             charge.add_time(self.meter.clock.monotonic().saturating_sub(arrived));
         }
         reply
@@ -197,8 +201,8 @@ fn refused(code: ErrorCode) -> EnvelopeResponse {
 }
 
 /// Puts the inner response into the envelope. `None` stands for one that contains NOT_CONTROLLER.
-fn wrap_response(answer: Option<Encoded>) -> EnvelopeResponse {
-    match answer {
+fn wrap_response(inner_response: Option<Encoded>) -> EnvelopeResponse {
+    match inner_response {
         None => refused(ErrorCode::NOT_CONTROLLER),
         Some(Ok(frame)) => match in_memory(frame) {
             Some(bytes) => EnvelopeResponse::default().with_response_data(Some(bytes)),
@@ -275,13 +279,13 @@ mod tests {
         ImageCell::new(image.into()).into()
     }
 
-    fn node(answer: Result<CommandResponse, SubmitError>) -> (Envelope, Arc<testing::FakeQuorum>) {
+    fn node(inner_response: Result<CommandResponse, SubmitError>) -> (Envelope, Arc<testing::FakeQuorum>) {
         let quorum = testing::FakeQuorum::new(true);
-        quorum.answers.lock().push_back(answer);
+        quorum.answers.lock().push_back(inner_response);
         let lines = vec![ApiRegistration::<Services>::new(|s| CreateTopics::new(s.0.clone()))];
         (
             Envelope {
-                inner: Arc::new(DispatchTable::of(lines, &Services(quorum.clone()))),
+                handlers: Arc::new(DispatchTable::of(lines, &Services(quorum.clone()))),
                 meter: meter(Quotas::default()),
                 image: with_kafka(false),
             },
@@ -315,7 +319,7 @@ mod tests {
         let senders = Arc::new(Senders::default());
         let lines = vec![ApiRegistration::<Arc<Senders>>::new(Clone::clone)];
         let node = Envelope {
-            inner: Arc::new(DispatchTable::of(lines, &senders)),
+            handlers: Arc::new(DispatchTable::of(lines, &senders)),
             meter: meter(Quotas::default()),
             image: with_kafka(false),
         };
@@ -343,11 +347,11 @@ mod tests {
     #[tokio::test]
     async fn returns_the_inner_response_with_its_header() {
         let (node, quorum) = node(created());
-        let answer = testing::ask(&node, 0, envelope(create_topics())).await;
-        assert_eq!(answer.error_code, 0);
-        let inner = answer.response_data.expect("an answer");
+        let inner_response = testing::ask(&node, 0, envelope(create_topics())).await;
+        assert_eq!(inner_response.error_code, 0);
+        let inner_ctx = inner_response.response_data.expect("an answer");
         assert_eq!(
-            inner[..],
+            inner_ctx[..],
             [0, 0, 0, 33, 0, 0, 0, 0, 9, 1, 0],
             "correlation id, tags, throttle, no topics"
         );
@@ -372,8 +376,9 @@ mod tests {
             (Arc::default(), ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
         ] {
             let (node, quorum) = node(created());
-            let answer = testing::ask(&Envelope { image, ..node }, 0, envelope(create_topics())).await;
-            assert_eq!((answer.error_code, quorum.asked.lock().len()), (code.0, 0));
+            let inner_response =
+                testing::ask(&Envelope { image, ..node }, 0, envelope(create_topics())).await;
+            assert_eq!((inner_response.error_code, quorum.asked.lock().len()), (code.0, 0));
         }
     }
 
@@ -386,8 +391,8 @@ mod tests {
         let topic = ottla_codec::messages::create_topics_request::CreatableTopic::default();
         let request = CreateTopicsRequest::default().with_timeout_ms(1000).with_topics(vec![topic]);
         let frame = encode_request(7, 33, None, &request).expect("encodes").slice(PREFIX..);
-        let answer = testing::answer(serve(&node, &ctx, envelope(frame))).await;
-        (ErrorCode(answer.error_code), quorum.asked.lock().pop())
+        let inner_response = testing::answer(serve(&node, &ctx, envelope(frame))).await;
+        (ErrorCode(inner_response.error_code), quorum.asked.lock().pop())
     }
 
     #[tokio::test]
@@ -416,14 +421,14 @@ mod tests {
     #[tokio::test]
     async fn time_of_forwarded_requests_counts_for_the_client() {
         let senders = Arc::new(Senders::default());
-        let inner = DispatchTable::of(vec![ApiRegistration::<Arc<Senders>>::new(Clone::clone)], &senders);
+        let inner_ctx = DispatchTable::of(vec![ApiRegistration::<Arc<Senders>>::new(Clone::clone)], &senders);
         let quotas = testing::quota_of_all_users(QuotaType::Request, 1.0);
         let meter = QuotaMeter::new(Arc::new(quotas), Arc::<Advancing>::default());
-        let node = Envelope { inner: Arc::new(inner), meter, image: with_kafka(false) };
+        let node = Envelope { handlers: Arc::new(inner_ctx), meter, image: with_kafka(false) };
         let mut throttled = Vec::new();
         for _ in 0..2 {
-            let answer = testing::ask(&node, 0, envelope(create_topics())).await;
-            let frame = answer.response_data.expect("an answer");
+            let inner_response = testing::ask(&node, 0, envelope(create_topics())).await;
+            let frame = inner_response.response_data.expect("an answer");
             // The throttle time follows the correlation id and the tags.
             throttled.push(i32::from_be_bytes(frame[5..9].try_into().expect("four bytes")));
         }
@@ -443,8 +448,11 @@ mod tests {
         let topic = ottla_codec::messages::create_topics_request::CreatableTopic::default();
         let request = CreateTopicsRequest::default().with_timeout_ms(1000).with_topics(vec![topic]);
         let frame = encode_request(7, 33, None, &request).expect("encodes").slice(PREFIX..);
-        let answer = testing::ask(&node, 0, envelope(frame)).await;
-        assert_eq!((answer.error_code, answer.response_data), (ErrorCode::NOT_CONTROLLER.0, None));
+        let inner_response = testing::ask(&node, 0, envelope(frame)).await;
+        assert_eq!(
+            (inner_response.error_code, inner_response.response_data),
+            (ErrorCode::NOT_CONTROLLER.0, None)
+        );
     }
 
     #[tokio::test]
@@ -476,8 +484,8 @@ mod tests {
             (envelope(heartbeat.slice(PREFIX..)), ErrorCode::INVALID_REQUEST),
             (envelope(nested.freeze()), ErrorCode::INVALID_REQUEST),
         ] {
-            let answer = testing::ask(&node, 0, asked).await;
-            assert_eq!((answer.error_code, answer.response_data), (code.0, None));
+            let inner_response = testing::ask(&node, 0, asked).await;
+            assert_eq!((inner_response.error_code, inner_response.response_data), (code.0, None));
         }
         assert!(quorum.asked.lock().is_empty());
     }

@@ -57,9 +57,9 @@ use ottla_types::{ErrorCode, millis};
 use tokio::time::Instant;
 
 pub(crate) use preferred::RACK_AWARE;
-use read::{PartitionRead, bytes, can_complete, is_loading, schedule_pauses};
+use read::{PartitionRead, can_complete, is_loading, record_bytes, schedule_pauses};
 pub(crate) use reply::{FetchReply, PartitionReply, TopicReply};
-use request::{allowed, partitions, refuse_isolation};
+use request::{authorize_partitions, partitions, refuse_isolation};
 
 use crate::{
     Authorization, Charge, Handler, RawRequest, Reply, RequestContext,
@@ -167,10 +167,10 @@ impl Handler for Fetch {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        let terms = self.shared.terms(ctx, &request);
+        let params = self.shared.params(ctx, &request);
         // A small incremental request can cause reads of a large session.
-        let is_large = is_large(self.shared.sessions.work(&terms.session));
-        block_in_place_if(is_large, || self.serve(ctx, request, terms))
+        let is_large = is_large(self.shared.sessions.work(&params.session));
+        block_in_place_if(is_large, || self.serve(ctx, request, params))
     }
 }
 
@@ -201,105 +201,111 @@ impl Fetch {
         &self,
         ctx: &RequestContext,
         request: FetchRequest,
-        mut terms: FetchParams,
+        mut params: FetchParams,
     ) -> Reply<FetchReply> {
         let shared = &self.shared;
         let unknown_isolation = !matches!(request.isolation_level, 0 | 1);
-        let (wanted, forgotten) = partitions(request);
+        let (requested, forgotten) = partitions(request);
         let image = shared.replicas.image();
-        let refusal = unknown_isolation.then(|| refuse_isolation(&wanted, &terms.session));
-        let FetchPlan { mode, wanted, watched } =
-            match shared.sessions.begin(&terms.session, wanted, &forgotten, &image) {
+        let refusal = unknown_isolation.then(|| refuse_isolation(&requested, &params.session));
+        let FetchPlan { mode, partitions: requested, watch } =
+            match shared.sessions.begin(&params.session, requested, &forgotten, &image) {
                 Ok(begun) => begun,
                 Err(code) => return Reply::Now(FetchReply::refused(code)),
             };
-        terms.mode = mode;
+        params.mode = mode;
         // Authorize only the partitions to read. The session's other partitions have already passed this
         // check under the same ACLs.
-        let allowed =
-            (ctx.authorizer.is_some() && !terms.is_repair).then(|| allowed(ctx, &wanted, &terms, &image));
+        let allowed = (ctx.authorizer.is_some() && !params.is_repair)
+            .then(|| authorize_partitions(ctx, &requested, &params, &image));
         let may_read = |at: usize| allowed.as_ref().is_none_or(|allowed| allowed[at].is_ok());
         // As in Kafka, an unknown isolation level is refused only if a requested partition exists and the
         // client may read it. The session continues.
         let exists = |key: &PartitionKey| {
-            terms.topic(key).find(&image).is_ok_and(|topic| topic.partition(key.partition).is_some())
+            params.topic(key).find(&image).is_ok_and(|topic| topic.partition(key.partition).is_some())
         };
         if let Some(refusal) = refusal
-            && wanted.iter().enumerate().any(|(at, one)| may_read(at) && exists(&one.key))
+            && requested.iter().enumerate().any(|(at, one)| may_read(at) && exists(&one.key))
         {
             return Reply::Now(refusal);
         }
-        let found = shared.read(&wanted, allowed.as_deref(), &terms, watched.as_ref());
-        let nothing = wanted.is_empty() && watched.is_none();
-        if shared.wait_limit(&found, &terms).is_zero() || nothing || can_complete(&found, &terms) {
-            let pause = schedule_pauses(&found);
-            return delayed_reply(pause, shared.reply(wanted, found, &terms));
+        let reads = shared.read(&requested, allowed.as_deref(), &params, watch.as_ref());
+        let has_no_partitions = requested.is_empty() && watch.is_none();
+        if shared.wait_limit(&reads, &params).is_zero() || has_no_partitions || can_complete(&reads, &params)
+        {
+            let pause = schedule_pauses(&reads);
+            return delayed_reply(pause, shared.reply(requested, reads, &params));
         }
         let began = Instant::now();
         let shared = Arc::clone(shared);
-        let holds = wanted.capacity() * size_of::<PartitionRequest>();
-        let exceeds_request = terms.mode.session().is_some_and(|session| session.size() > SMALL_SESSION);
+        let held_bytes = requested.capacity() * size_of::<PartitionRequest>();
+        let has_large_session = params.mode.session().is_some_and(|session| session.size() > SMALL_SESSION);
         let reply = Reply::later(async move {
-            terms.has_waited = true;
-            match shared.wait(wanted, found, watched, &terms, began).await {
-                Ok((wanted, found)) => {
-                    block_in_place_if(is_large(wanted.len()), || shared.reply(wanted, found, &terms))
+            params.has_waited = true;
+            match shared.wait(requested, reads, watch, &params, began).await {
+                Ok((requested, reads)) => {
+                    block_in_place_if(is_large(requested.len()), || shared.reply(requested, reads, &params))
                 }
                 Err(code) => FetchReply::refused(code),
             }
         });
         // The request memory budget counts only the small request and not its session, so allow only one such
         // wait per connection.
-        if exceeds_request { reply.holding(holds).before_next_request() } else { reply.holding(holds) }
+        if has_large_session {
+            reply.holding(held_bytes).before_next_request()
+        } else {
+            reply.holding(held_bytes)
+        }
     }
 }
 
 impl FetchContext {
     /// Returns how long the request may wait. The limit is extended for remote downloads if no records have
     /// been found yet.
-    fn wait_limit(&self, found: &[PartitionRead], terms: &FetchParams) -> Duration {
-        if !found.iter().any(is_loading) || found.iter().any(|one| bytes(one) > 0) {
-            return terms.max_wait;
+    fn wait_limit(&self, reads: &[PartitionRead], params: &FetchParams) -> Duration {
+        if !reads.iter().any(is_loading) || reads.iter().any(|one| record_bytes(one) > 0) {
+            return params.max_wait;
         }
-        terms.max_wait.max(millis(self.replicas.config().remote.fetch_max_wait_ms))
+        params.max_wait.max(millis(self.replicas.config().remote.fetch_max_wait_ms))
     }
 
     /// Waits until enough records are available or the time from `wait_limit` has passed. Records that were
     /// already read are dropped during the wait, and read again afterwards.
     async fn wait(
         &self,
-        mut wanted: Vec<PartitionRequest>,
-        mut found: Vec<PartitionRead>,
+        mut requested: Vec<PartitionRequest>,
+        mut reads: Vec<PartitionRead>,
         mut watched: Option<ChangeWatch>,
-        terms: &FetchParams,
+        params: &FetchParams,
         began: Instant,
     ) -> Result<(Vec<PartitionRequest>, Vec<PartitionRead>), ErrorCode> {
         loop {
-            let deadline = began + self.wait_limit(&found, terms);
-            let have: usize = found.iter().map(bytes).sum();
-            let poll = LongPoll::new(terms.min_bytes.saturating_sub(have));
-            let follower = matches!(terms.reader, FetchIsolation::Follower(_));
+            let deadline = began + self.wait_limit(&reads, params);
+            let available_bytes: usize = reads.iter().map(record_bytes).sum();
+            let poll = LongPoll::new(params.min_bytes.saturating_sub(available_bytes));
+            let follower = matches!(params.reader, FetchIsolation::Follower(_));
             // Register with the session's list of changes, or with each replica if there is none. If
             // something has changed since the read, skip the wait.
             let mut is_unchanged =
-                watched.as_ref().is_none_or(|watched| watched.changes.watch(&poll, watched.mark));
+                watched.as_ref().is_none_or(|watched| watched.changes.watch(&poll, watched.cursor));
             if watched.is_none() {
-                for one in &found {
+                for one in &reads {
                     if let (Some(replica), Ok(fetched)) = (&one.replica, &one.fetched) {
                         is_unchanged &= poll.watch(replica, &fetched.view, follower);
                     }
                 }
             }
-            drop(found);
+            drop(reads);
             let in_time = !is_unchanged || poll.until(deadline).await;
-            if let Some(session) = terms.mode.session() {
+            if let Some(session) = params.mode.session() {
                 let (unread, now_watched) = session.partitions_to_reread()?;
-                wanted = unread;
+                requested = unread;
                 watched = Some(now_watched);
             }
-            found = self.read(&wanted, None, terms, watched.as_ref());
-            if !in_time || can_complete(&found, terms) || began.elapsed() >= self.wait_limit(&found, terms) {
-                return Ok((wanted, found));
+            reads = self.read(&requested, None, params, watched.as_ref());
+            if !in_time || can_complete(&reads, params) || began.elapsed() >= self.wait_limit(&reads, params)
+            {
+                return Ok((requested, reads));
             }
         }
     }

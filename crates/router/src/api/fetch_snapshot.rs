@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Maximum size of a chunk in bytes. The observer fetches the remainder with further requests.
-const MAX_PIECE: usize = 8 << 20;
+const MAX_CHUNK_BYTES: usize = 8 << 20;
 
 pub(crate) struct FetchSnapshot {
     pub(crate) leader: QuorumLeader,
@@ -34,32 +34,33 @@ pub(crate) struct FetchSnapshot {
 
 impl FetchSnapshot {
     /// Reads the requested chunk of a snapshot, provided that this controller leads in the request's epoch.
-    fn answer(
+    fn read_chunk(
         &self,
-        asked: &fetch_snapshot_request::PartitionSnapshot,
+        requested: &fetch_snapshot_request::PartitionSnapshot,
         max_bytes: i32,
     ) -> Result<PartitionSnapshot, ErrorCode> {
-        check_leader(&self.leader.quorum.status().borrow(), asked.current_leader_epoch)?;
-        let id = SnapshotId { end_offset: asked.snapshot_id.end_offset, epoch: asked.snapshot_id.epoch };
+        check_leader(&self.leader.quorum.status().borrow(), requested.current_leader_epoch)?;
+        let id =
+            SnapshotId { end_offset: requested.snapshot_id.end_offset, epoch: requested.snapshot_id.epoch };
         if id == SnapshotId::BOOTSTRAP {
             return Err(ErrorCode::SNAPSHOT_NOT_FOUND);
         }
-        let position = u64::try_from(asked.position);
-        let max_bytes = usize::try_from(max_bytes).unwrap_or(0).min(MAX_PIECE);
-        let piece = self.log.snapshot(id, position.unwrap_or(0), max_bytes).map_err(|e| {
+        let position = u64::try_from(requested.position);
+        let max_bytes = usize::try_from(max_bytes).unwrap_or(0).min(MAX_CHUNK_BYTES);
+        let chunk = self.log.snapshot(id, position.unwrap_or(0), max_bytes).map_err(|e| {
             error!("The snapshot {id:?} could not be read: {e}");
             ErrorCode::UNKNOWN_SERVER_ERROR
         })?;
-        let piece = piece.ok_or(ErrorCode::SNAPSHOT_NOT_FOUND)?;
-        if position.map_or(true, |position| position >= piece.size) {
+        let chunk = chunk.ok_or(ErrorCode::SNAPSHOT_NOT_FOUND)?;
+        if position.map_or(true, |position| position >= chunk.size) {
             return Err(ErrorCode::POSITION_OUT_OF_RANGE);
         }
         let wire_id = WireId::default().with_end_offset(id.end_offset).with_epoch(id.epoch);
         Ok(PartitionSnapshot::default()
             .with_snapshot_id(wire_id)
-            .with_size(i64::try_from(piece.size).unwrap_or(i64::MAX))
-            .with_position(asked.position)
-            .with_unaligned_records(piece.bytes))
+            .with_size(i64::try_from(chunk.size).unwrap_or(i64::MAX))
+            .with_position(requested.position)
+            .with_unaligned_records(chunk.bytes))
     }
 }
 
@@ -81,18 +82,18 @@ impl Handler for FetchSnapshot {
             return refused(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
         let [topic] = &request.topics[..] else { return refused(ErrorCode::INVALID_REQUEST) };
-        let [asked] = &topic.partitions[..] else { return refused(ErrorCode::INVALID_REQUEST) };
-        let (leader, epoch) = self.leader.now();
-        let known = topic.name.as_str() == METADATA_TOPIC && asked.partition == 0;
-        let answer = if known {
+        let [requested] = &topic.partitions[..] else { return refused(ErrorCode::INVALID_REQUEST) };
+        let (leader, epoch) = self.leader.current();
+        let is_metadata_log = topic.name.as_str() == METADATA_TOPIC && requested.partition == 0;
+        let partition = if is_metadata_log {
             let current = LeaderIdAndEpoch::default().with_leader_id(leader.into()).with_leader_epoch(epoch);
-            self.answer(asked, request.max_bytes).unwrap_or_else(failed).with_current_leader(current)
+            self.read_chunk(requested, request.max_bytes).unwrap_or_else(failed).with_current_leader(current)
         } else {
             failed(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
         };
         let topic = TopicSnapshot::default()
             .with_name(TopicName(wire(&topic.name)))
-            .with_partitions(vec![answer.with_index(asked.partition)]);
+            .with_partitions(vec![partition.with_index(requested.partition)]);
         let mut response = FetchSnapshotResponse::default().with_topics(vec![topic]);
         if names_endpoints(ctx)
             && let Some(endpoint) = self.leader.endpoint(leader, &ctx.listener)
@@ -151,8 +152,8 @@ mod tests {
     }
 
     async fn piece(node: &FetchSnapshot, request: FetchSnapshotRequest) -> PartitionSnapshot {
-        let answer = ask(node, 1, request).await;
-        answer.topics[0].partitions[0].clone()
+        let partition = ask(node, 1, request).await;
+        partition.topics[0].partitions[0].clone()
     }
 
     #[tokio::test]
@@ -160,10 +161,10 @@ mod tests {
         let node = node(true);
         let mut whole = Vec::new();
         while whole.len() < 10 {
-            let piece = piece(&node, request(ID, whole.len() as i64, 1)).await;
-            assert_eq!((piece.error_code, piece.size, piece.position), (0, 10, whole.len() as i64));
-            assert_eq!((piece.snapshot_id.end_offset, piece.snapshot_id.epoch), (10, 3));
-            whole.extend_from_slice(&piece.unaligned_records);
+            let chunk = piece(&node, request(ID, whole.len() as i64, 1)).await;
+            assert_eq!((chunk.error_code, chunk.size, chunk.position), (0, 10, whole.len() as i64));
+            assert_eq!((chunk.snapshot_id.end_offset, chunk.snapshot_id.epoch), (10, 3));
+            whole.extend_from_slice(&chunk.unaligned_records);
         }
         assert_eq!(whole, b"a snapshot");
     }
@@ -172,7 +173,7 @@ mod tests {
     async fn returns_errors_for_invalid_requests() {
         let leader = node(true);
         let other = SnapshotId { epoch: 2, ..ID };
-        for (asked, code) in [
+        for (requested, code) in [
             (request(other, 0, 1), ErrorCode::SNAPSHOT_NOT_FOUND),
             (request(SnapshotId::BOOTSTRAP, 0, 1), ErrorCode::SNAPSHOT_NOT_FOUND),
             (request(ID, 10, 1), ErrorCode::POSITION_OUT_OF_RANGE),
@@ -180,13 +181,16 @@ mod tests {
             (request(ID, 0, 0), ErrorCode::FENCED_LEADER_EPOCH),
             (request(ID, 0, 2), ErrorCode::UNKNOWN_LEADER_EPOCH),
         ] {
-            let piece = piece(&leader, asked).await;
-            assert_eq!(piece.error_code, code.0);
-            assert_eq!(piece.current_leader.leader_id, BrokerId(1));
+            let chunk = piece(&leader, requested).await;
+            assert_eq!(chunk.error_code, code.0);
+            assert_eq!(chunk.current_leader.leader_id, BrokerId(1));
         }
-        let answer = ask(&node(false), 1, request(ID, 0, 1)).await;
-        assert_eq!(answer.topics[0].partitions[0].error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER.0);
-        assert_eq!((answer.node_endpoints[0].node_id, answer.node_endpoints[0].port), (BrokerId(1), 24_092));
+        let partition = ask(&node(false), 1, request(ID, 0, 1)).await;
+        assert_eq!(partition.topics[0].partitions[0].error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER.0);
+        assert_eq!(
+            (partition.node_endpoints[0].node_id, partition.node_endpoints[0].port),
+            (BrokerId(1), 24_092)
+        );
     }
 
     #[tokio::test]

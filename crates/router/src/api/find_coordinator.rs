@@ -85,23 +85,23 @@ impl Handler for FindCoordinator {
             return Reply::Now(FindCoordinatorResponse::default());
         }
         let image = self.image.get();
-        let missing = topic_of(request.key_type)
+        let missing_topic = topic_of(request.key_type)
             .filter(|topic| image.topic(topic).is_none() && has_valid_key(ctx.api_version, &request));
-        if missing.is_none()
+        if missing_topic.is_none()
             && !self.health.needs_liveness_check(|broker| names_broker(&image, &request, broker))
         {
-            return Reply::Now(answer(&image, ctx, &request));
+            return Reply::Now(response(&image, ctx, &request));
         }
-        let cell = self.image.clone();
+        let image_cell = self.image.clone();
         let controllers = self.controllers.clone();
         let health = self.health.clone();
         let ctx = ctx.clone();
         Reply::later(async move {
-            if let Some(topic) = missing {
+            if let Some(topic) = missing_topic {
                 controllers.create_internal(topic).await;
             }
             health.wait_for_liveness(|image, broker| names_broker(image, &request, broker)).await;
-            answer(&cell.get(), &ctx, &request)
+            response(&image_cell.get(), &ctx, &request)
         })
     }
 }
@@ -169,23 +169,27 @@ fn has_none_error_message(version: i16) -> bool {
     (1..=3).contains(&version)
 }
 
-fn answer(image: &Image, ctx: &RequestContext, request: &FindCoordinatorRequest) -> FindCoordinatorResponse {
+fn response(
+    image: &Image,
+    ctx: &RequestContext,
+    request: &FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
     if has_several_keys(ctx.api_version) {
-        let found = request.coordinator_keys.iter().map(|key| find(image, ctx, request.key_type, key));
-        return FindCoordinatorResponse::default().with_coordinators(found.collect());
+        let coordinator = request.coordinator_keys.iter().map(|key| find(image, ctx, request.key_type, key));
+        return FindCoordinatorResponse::default().with_coordinators(coordinator.collect());
     }
-    let found = find(image, ctx, request.key_type, &request.key);
-    let message = match ErrorCode(found.error_code) {
+    let coordinator = find(image, ctx, request.key_type, &request.key);
+    let message = match ErrorCode(coordinator.error_code) {
         _ if !has_none_error_message(ctx.api_version) => None,
         ErrorCode::NONE => Some(wire("NONE")),
-        _ => found.error_message,
+        _ => coordinator.error_message,
     };
     FindCoordinatorResponse::default()
-        .with_error_code(found.error_code)
+        .with_error_code(coordinator.error_code)
         .with_error_message(message)
-        .with_node_id(found.node_id)
-        .with_host(found.host)
-        .with_port(found.port)
+        .with_node_id(coordinator.node_id)
+        .with_host(coordinator.host)
+        .with_port(coordinator.port)
 }
 
 fn failed(key: &StrBytes, error: ErrorCode, message: &str) -> Coordinator {

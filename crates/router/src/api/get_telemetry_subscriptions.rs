@@ -41,22 +41,22 @@ impl Handler for GetTelemetrySubscriptions {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let configs = self.image.load().configs.clone();
-        let found = with_client(ctx, |client| {
+        let result = with_client(ctx, |client| {
             self.telemetry.subscribe(request.client_instance_id, client, &configs, ctx.now)
         });
         let response = GetTelemetrySubscriptionsResponse::default();
-        let (id, wanted) = match found {
-            Ok(found) => found,
+        let (id, subscription) = match result {
+            Ok(result) => result,
             Err(error) => return Reply::Now(response.with_error_code(error.0)),
         };
         forget_at_close(ctx, &self.telemetry, id);
-        let metrics = wanted.metrics.iter().map(|name| wire(name));
+        let metrics = subscription.metrics.iter().map(|name| wire(name));
         Reply::Now(
             response
                 .with_client_instance_id(id)
-                .with_subscription_id(wanted.id)
+                .with_subscription_id(subscription.id)
                 .with_accepted_compression_types(COMPRESSIONS.map(|codec| codec.code() as i8).to_vec())
-                .with_push_interval_ms(wanted.interval_ms)
+                .with_push_interval_ms(subscription.interval_ms)
                 .with_telemetry_max_bytes(i32::try_from(self.telemetry.max_bytes()).unwrap_or(i32::MAX))
                 .with_delta_temporality(true)
                 .with_requested_metrics(metrics.collect()),

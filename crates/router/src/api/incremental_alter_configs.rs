@@ -35,7 +35,7 @@ const SET: i8 = 0;
 const APPEND: i8 = 2;
 
 /// The handler to which a controller passes the valid resources.
-type Decide = ControllerConfigs<IncrementalAlterConfigsRequest>;
+type ControllerHandler = ControllerConfigs<IncrementalAlterConfigsRequest>;
 
 /// Checks a request, then passes the valid resources to `H`.
 pub(crate) struct IncrementalAlterConfigs<H> {
@@ -43,13 +43,13 @@ pub(crate) struct IncrementalAlterConfigs<H> {
     node_id: NodeId,
     /// `None` on controllers, which may change the settings of any broker. A broker refuses changes for other
     /// brokers.
-    own: Option<BrokerConfigValidator>,
+    broker_validator: Option<BrokerConfigValidator>,
     loggers: Loggers,
 }
 
-impl IncrementalAlterConfigs<Decide> {
-    pub(crate) fn on_controller(controller: Decide, node_id: NodeId, loggers: Loggers) -> Self {
-        Self { controller, node_id, own: None, loggers }
+impl IncrementalAlterConfigs<ControllerHandler> {
+    pub(crate) fn on_controller(controller: ControllerHandler, node_id: NodeId, loggers: Loggers) -> Self {
+        Self { controller, node_id, broker_validator: None, loggers }
     }
 }
 
@@ -57,10 +57,10 @@ impl<H> IncrementalAlterConfigs<H> {
     pub(crate) fn on_broker(
         controller: H,
         node_id: NodeId,
-        own: BrokerConfigValidator,
+        validator: BrokerConfigValidator,
         loggers: Loggers,
     ) -> Self {
-        Self { controller, node_id, own: Some(own), loggers }
+        Self { controller, node_id, broker_validator: Some(validator), loggers }
     }
 
     /// Validates the changes to a resource. Changes to log levels are also applied here.
@@ -72,14 +72,16 @@ impl<H> IncrementalAlterConfigs<H> {
     ) -> Result<(), ApiError> {
         let name = resource.resource_name.as_str();
         let invalid = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
-        if self.own.is_some() {
+        if self.broker_validator.is_some() {
             check_broker_change(ctx, resource.resource_type)?;
         }
         // As in Kafka, changing log levels requires a different permission on controllers than on brokers.
         let may_change_loggers =
-            || self.own.is_some() || ctx.allows(Operation::ClusterAction, Resource::CLUSTER);
+            || self.broker_validator.is_some() || ctx.allows(Operation::ClusterAction, Resource::CLUSTER);
         match (ResourceType(resource.resource_type), name.parse::<NodeId>()) {
-            (ResourceType::BROKER, _) => self.own.as_ref().map_or(Ok(()), |own| own.check_changes(resource)),
+            (ResourceType::BROKER, _) => {
+                self.broker_validator.as_ref().map_or(Ok(()), |validator| validator.check_changes(resource))
+            }
             (ResourceType::BROKER_LOGGER, _) if !may_change_loggers() => {
                 Err(denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
             }
@@ -117,12 +119,12 @@ where
 
     fn handle(&self, ctx: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
         // Invalid resources and log levels are answered here, and the rest goes to the controller.
-        let mut answered = Vec::new();
+        let mut local_responses = Vec::new();
         let validate_only = request.validate_only;
         let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));
-        let own = LocalResourceCounts::count(self.node_id, named);
+        let local_counts = LocalResourceCounts::count(self.node_id, named);
         request.resources.retain(|resource| {
-            let once = own.check_once(resource.resource_type, &resource.resource_name);
+            let once = local_counts.check_once(resource.resource_type, &resource.resource_name);
             let result = match once.and_then(|()| self.check(ctx, resource, validate_only)) {
                 Ok(()) if ResourceType(resource.resource_type) == ResourceType::BROKER_LOGGER => {
                     ErrorCode::NONE.into()
@@ -130,14 +132,14 @@ where
                 Ok(()) => return true,
                 Err(error) => error,
             };
-            answered.push(answer(resource, &result));
+            local_responses.push(resource_response(resource, &result));
             false
         });
         if request.resources.is_empty() {
-            return Reply::Now(IncrementalAlterConfigsResponse::default().with_responses(answered));
+            return Reply::Now(IncrementalAlterConfigsResponse::default().with_responses(local_responses));
         }
         serve(&self.controller, ctx, request).map(|mut response| {
-            response.responses.splice(0..0, answered);
+            response.responses.splice(0..0, local_responses);
             response
         })
     }
@@ -152,12 +154,12 @@ impl ControllerRequest for IncrementalAlterConfigsRequest {
             check_config(ctx, Operation::AlterConfigs, it.resource_type, &it.resource_name)
         });
         Authorization::without(refused, |response: &mut IncrementalAlterConfigsResponse, refused| {
-            response.responses.splice(0..0, refused.iter().map(|(it, error)| answer(it, error)));
+            response.responses.splice(0..0, refused.iter().map(|(it, error)| resource_response(it, error)));
         })
     }
 
     fn refuse(&self, _: i16, error: &ApiError) -> IncrementalAlterConfigsResponse {
-        let refused = self.resources.iter().map(|resource| answer(resource, error));
+        let refused = self.resources.iter().map(|resource| resource_response(resource, error));
         IncrementalAlterConfigsResponse::default().with_responses(refused.collect())
     }
 }
@@ -170,7 +172,7 @@ impl ConfigRequest for IncrementalAlterConfigsRequest {
             direct::check(image, it.resource_type, &it.resource_name, values)
         });
         Box::new(move |mut response| {
-            response.responses.extend(refused.iter().map(|(it, error)| answer(it, error)));
+            response.responses.extend(refused.iter().map(|(it, error)| resource_response(it, error)));
             response
         })
     }
@@ -180,7 +182,7 @@ impl CommandRequest for IncrementalAlterConfigsRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=1;
 }
 
-fn answer(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {
+fn resource_response(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {
     AlterConfigsResourceResponse::default()
         .with_resource_type(resource.resource_type)
         .with_resource_name(resource.resource_name.clone())

@@ -24,7 +24,7 @@ use crate::{
 pub(crate) struct InitProducerId {
     pub(crate) coordinators: Arc<Coordinators<Transactions>>,
     /// The unused ids of the block that the controller last allocated to this broker.
-    pub(crate) ids: Arc<ProducerIds>,
+    pub(crate) producer_ids: Arc<ProducerIds>,
     /// Requests the next block from the controller.
     pub(crate) blocks: Arc<ProducerIdBlocks>,
 }
@@ -42,7 +42,12 @@ impl Handler for InitProducerId {
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if let Some(id) = &request.transactional_id {
-            return Authorization::require(ctx, Operation::Write, Resource::transactional_id(id), refused);
+            return Authorization::require(
+                ctx,
+                Operation::Write,
+                Resource::transactional_id(id),
+                error_response,
+            );
         }
         // A client that may write to any topic may also do so idempotently (KIP-679).
         if ctx.would_allow(Operation::IdempotentWrite, Resource::CLUSTER)
@@ -50,29 +55,29 @@ impl Handler for InitProducerId {
         {
             return Authorization::Pass;
         }
-        Authorization::require(ctx, Operation::IdempotentWrite, Resource::CLUSTER, refused)
+        Authorization::require(ctx, Operation::IdempotentWrite, Resource::CLUSTER, error_response)
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         // A new producer sends neither id nor epoch. Sending only one of them is invalid.
         let expected = match (request.producer_id.0, request.producer_epoch) {
             (-1, -1) => None,
-            (-1, _) | (_, -1) => return Reply::Now(refused(ErrorCode::INVALID_REQUEST)),
+            (-1, _) | (_, -1) => return Reply::Now(error_response(ErrorCode::INVALID_REQUEST)),
             expected => Some(expected),
         };
         let blocks = self.blocks.clone();
         let Some(id) = request.transactional_id else {
             // An idempotent producer needs no coordinator: it gets the next id, with epoch 0.
-            return match self.ids.take() {
-                Ok(id) => Reply::Now(given(id, 0)),
-                Err(_) => {
-                    Reply::later(async move { blocks.next().await.map_or_else(refused, |id| given(id, 0)) })
-                }
+            return match self.producer_ids.take() {
+                Ok(id) => Reply::Now(success_response(id, 0)),
+                Err(_) => Reply::later(async move {
+                    blocks.next().await.map_or_else(error_response, |id| success_response(id, 0))
+                }),
             };
         };
         if id.is_empty() {
             // The coordinator would refuse an empty id, too, but it may not be available.
-            return Reply::Now(refused(ErrorCode::INVALID_REQUEST));
+            return Reply::Now(error_response(ErrorCode::INVALID_REQUEST));
         }
         let timeout_ms = request.transaction_timeout_ms;
         let init = transactions::InitProducerId { transactional_id: shared(&id), timeout_ms, expected };
@@ -81,7 +86,7 @@ impl Handler for InitProducerId {
             coordinators.submit_for(Some(&ctx.creator()), &init.transactional_id.clone(), init)
         };
         let version = ctx.api_version;
-        let outcome = if self.ids.is_empty() {
+        let outcome = if self.producer_ids.is_empty() {
             // The coordinator may need a new producer id, and would tell the client to retry if none were
             // available, so fetch a block first.
             let ctx = ctx.clone();
@@ -99,19 +104,19 @@ impl Handler for InitProducerId {
 fn response(version: i16, outcome: Outcome<ProducerResult>) -> InitProducerIdResponse {
     match outcome {
         Ok(ProducerResult { error: ErrorCode::NONE, producer_id, producer_epoch }) => {
-            given(producer_id, producer_epoch)
+            success_response(producer_id, producer_epoch)
         }
         Ok(ProducerResult { error, .. }) | Err(error) => {
-            refused(error_for_client(error, knows_fenced(version)))
+            error_response(error_for_client(error, knows_fenced(version)))
         }
     }
 }
 
-fn given(id: i64, epoch: i16) -> InitProducerIdResponse {
+fn success_response(id: i64, epoch: i16) -> InitProducerIdResponse {
     InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch)
 }
 
-fn refused(code: ErrorCode) -> InitProducerIdResponse {
+fn error_response(code: ErrorCode) -> InitProducerIdResponse {
     InitProducerIdResponse::default()
         .with_error_code(code.0)
         .with_producer_id(ProducerId(-1))

@@ -28,7 +28,7 @@ impl StateApi for InitializeShareGroupState {
     const FAILURE: &'static str = "Unable to initialize share group state";
     const REFUSES_EMPTY_TOPICS: bool = false;
 
-    fn question(key: ShareKey, entry: PartitionData) -> Result<Initialize, ApiError> {
+    fn to_command(key: ShareKey, entry: PartitionData) -> Result<Initialize, ApiError> {
         Ok(Initialize { key, state_epoch: entry.state_epoch, start: entry.start_offset })
     }
 }

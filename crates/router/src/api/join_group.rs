@@ -21,7 +21,7 @@ use ottla_security_core::acl::{Operation, Resource};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::groups::ask_as_client,
-    text::{owned, shared, wire, wire_option},
+    text::{copy_bytes, shared, wire, wire_option},
 };
 
 pub(crate) struct JoinGroup {
@@ -43,15 +43,15 @@ impl Handler for JoinGroup {
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let member_id = shared(&request.member_id);
-        let answer = ask_as_client(ctx, &self.coordinators, &request.group_id, join(ctx, &request));
+        let reply = ask_as_client(ctx, &self.coordinators, &request.group_id, join_command(ctx, &request));
         // The coordinator has its own copy of the data, so the request's frame can be freed.
-        answer.map(move |outcome| response(version, &member_id, outcome)).holding(0)
+        reply.map(move |outcome| response(version, &member_id, outcome)).holding(0)
     }
 }
 
-fn join(ctx: &RequestContext, request: &JoinGroupRequest) -> Join {
+fn join_command(ctx: &RequestContext, request: &JoinGroupRequest) -> Join {
     let version = ctx.api_version;
-    let protocol = |name: &_, metadata: &_| Protocol { name: shared(name), metadata: owned(metadata) };
+    let protocol = |name: &_, metadata: &_| Protocol { name: shared(name), metadata: copy_bytes(metadata) };
     Join {
         group_id: shared(&request.group_id),
         member_id: shared(&request.member_id),

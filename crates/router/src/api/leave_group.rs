@@ -37,7 +37,7 @@ impl Handler for LeaveGroup {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
-        let members = if names_several(version) {
+        let members = if has_member_list(version) {
             let members = request.members.iter();
             let leaving = members.map(|member| LeavingMember {
                 member_id: shared(&member.member_id),
@@ -52,15 +52,15 @@ impl Handler for LeaveGroup {
     }
 }
 
-fn names_several(version: i16) -> bool {
+fn has_member_list(version: i16) -> bool {
     version >= 3
 }
 
 fn response(version: i16, outcome: Outcome<LeaveResult>) -> LeaveGroupResponse {
     let leave = outcome.unwrap_or_else(|error| LeaveResult { error, members: Vec::new() });
-    if !names_several(version) {
-        let of_member = leave.members.first().map_or(leave.error, |member| member.error);
-        return LeaveGroupResponse::default().with_error_code(of_member.0);
+    if !has_member_list(version) {
+        let member_error = leave.members.first().map_or(leave.error, |member| member.error);
+        return LeaveGroupResponse::default().with_error_code(member_error.0);
     }
     let member = |member: &LeftMember| {
         MemberResponse::default()

@@ -44,20 +44,22 @@ impl Handler for ListConfigResources {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        let asked = if !names_types(ctx.api_version) {
+        let requested_types = if !names_types(ctx.api_version) {
             vec![ResourceType::CLIENT_METRICS]
         } else if request.resource_types.is_empty() {
             TYPES.to_vec()
         } else {
             request.resource_types.iter().map(|kind| ResourceType(*kind)).collect()
         };
-        if asked.iter().any(|kind| !TYPES.contains(kind)) {
+        if requested_types.iter().any(|kind| !TYPES.contains(kind)) {
             let code = ErrorCode::UNSUPPORTED_VERSION.0;
             return Reply::Now(ListConfigResourcesResponse::default().with_error_code(code));
         }
         let image = self.image.load();
-        let listed =
-            TYPES.iter().filter(|kind| asked.contains(kind)).flat_map(|kind| list(&image, ctx, *kind));
+        let listed = TYPES
+            .iter()
+            .filter(|kind| requested_types.contains(kind))
+            .flat_map(|kind| list(&image, ctx, *kind));
         Reply::Now(ListConfigResourcesResponse::default().with_config_resources(listed.collect()))
     }
 }
@@ -74,8 +76,8 @@ fn list(image: &Image, ctx: &RequestContext, kind: ResourceType) -> Vec<ConfigRe
             alive.map(|broker| resource(broker.id.to_string())).collect()
         }
         _ => {
-            let set = image.configs.iter().filter(|(held, _)| held.kind == kind);
-            set.map(|(held, _)| resource(held.name.to_string())).collect()
+            let configured = image.configs.iter().filter(|(config_resource, _)| config_resource.kind == kind);
+            configured.map(|(config_resource, _)| resource(config_resource.name.to_string())).collect()
         }
     }
 }

@@ -95,9 +95,9 @@ impl Handler for ListOffsets {
         }
         let timeout_ms = match request.timeout_ms {
             ..=0 => self.replicas.config().remote.list_offsets_timeout_ms,
-            own => own.into(),
+            requested_ms => requested_ms.into(),
         };
-        let (response, searches) = self.answer(request, version);
+        let (response, searches) = self.prepare_response(request, version);
         if searches.is_empty() {
             return Reply::Now(response);
         }
@@ -118,7 +118,11 @@ impl ListOffsets {
     }
 
     /// Answers the partitions that need no search by timestamp, and returns the searches for the others.
-    fn answer(&self, request: ListOffsetsRequest, version: i16) -> (ListOffsetsResponse, Vec<Search>) {
+    fn prepare_response(
+        &self,
+        request: ListOffsetsRequest,
+        version: i16,
+    ) -> (ListOffsetsResponse, Vec<Search>) {
         // The replica id is -1 for a consumer and -2 for a debugging client. Isolation level 1 is
         // read_committed.
         let isolation = match (request.replica_id.0, request.isolation_level) {
@@ -134,22 +138,22 @@ impl ListOffsets {
             |first, repeat| first.partitions.extend(repeat.partitions),
         );
         let mut searches = Vec::new();
-        let topics = topics.into_iter().enumerate().map(|(at, topic)| {
+        let topics = topics.into_iter().enumerate().map(|(topic_index, topic)| {
             let hosted = self.replicas.topic(&topic.name);
-            let twice = named_twice(&topic.partitions);
-            let mut answered = HashSet::new();
+            let duplicates = named_twice(&topic.partitions);
+            let mut reported_duplicates = HashSet::new();
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
                 let index = partition.partition_index;
-                let found = if twice.contains(&index) {
-                    if !answered.insert(index) {
+                let result = if duplicates.contains(&index) {
+                    if !reported_duplicates.insert(index) {
                         continue;
                     }
                     Err(ErrorCode::INVALID_REQUEST)
                 } else if let Some(query) = query(partition.timestamp, version) {
                     match hosted.as_ref().and_then(|hosted| hosted.partition(index)) {
                         Some(replica) if is_search(query) => {
-                            let response_index = (at, partitions.len());
+                            let response_index = (topic_index, partitions.len());
                             let leader_epoch = partition.current_leader_epoch;
                             let replica = Arc::clone(replica);
                             searches.push(Search { response_index, replica, query, isolation, leader_epoch });
@@ -164,7 +168,7 @@ impl ListOffsets {
                 } else {
                     Err(ErrorCode::UNSUPPORTED_VERSION)
                 };
-                partitions.push(partition_response(index, found, version));
+                partitions.push(partition_response(index, result, version));
             }
             ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions)
         });

@@ -51,7 +51,7 @@ impl Handler for ListTransactions {
             producer_ids: Arc::new(request.producer_id_filters.iter().map(|id| id.0).collect()),
             longer_than_ms: Some(request.duration_filter).filter(|ms| *ms >= 0),
         };
-        let unknown = request.state_filters.into_iter().filter(|name| !is_state_name(name)).collect();
+        let unknown_states = request.state_filters.into_iter().filter(|name| !is_state_name(name)).collect();
         let ctx = ctx.clone();
         let select = move |mut listed: Vec<ListedTransaction>| {
             // Apply the pattern only to the ids that the client may see, and do so here, so that matching
@@ -64,13 +64,15 @@ impl Handler for ListTransactions {
             }
             listed
         };
-        Reply::later(self.coordinators.list(filter).map(|listed| response(listed.map(select), unknown)))
+        Reply::later(
+            self.coordinators.list(filter).map(|listed| response(listed.map(select), unknown_states)),
+        )
     }
 }
 
 fn response(
     listed: Result<Vec<ListedTransaction>, ErrorCode>,
-    unknown: Vec<StrBytes>,
+    unknown_states: Vec<StrBytes>,
 ) -> ListTransactionsResponse {
     let state = |listed: ListedTransaction| {
         TransactionState::default()
@@ -80,7 +82,7 @@ fn response(
     };
     match listed {
         Ok(listed) => ListTransactionsResponse::default()
-            .with_unknown_state_filters(unknown)
+            .with_unknown_state_filters(unknown_states)
             .with_transaction_states(listed.into_iter().map(state).collect()),
         Err(error) => ListTransactionsResponse::default().with_error_code(error.0),
     }

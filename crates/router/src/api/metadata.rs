@@ -79,8 +79,8 @@ impl Handler for Metadata {
         let image = self.image.get();
         let partitions = match &MetadataQuery::from(request, version).topics {
             None => image.topics.partition_count(),
-            Some(asked) => {
-                asked.iter().filter_map(|one| find(&image, one)).map(|topic| topic.partitions.len()).sum()
+            Some(requested) => {
+                requested.iter().filter_map(|one| find(&image, one)).map(|topic| topic.partitions.len()).sum()
             }
         };
         if partitions <= MAX_INLINE_PARTITIONS { WorkClass::Quick } else { WorkClass::Long }
@@ -98,8 +98,8 @@ impl Handler for Metadata {
         let image = self.image.get();
         request.hide_topics(ctx, &image);
         let missing =
-            if self.auto_create && request.may_create { request.missing(&image) } else { Vec::new() };
-        let (missing, forbidden) = creatable(ctx, missing);
+            if self.auto_create && request.may_create { request.missing_topics(&image) } else { Vec::new() };
+        let (missing, forbidden) = split_by_create_permission(ctx, missing);
         // The response waits for the creation of `new` topics, whereas recently `deleted` ones are created
         // after it.
         let is_deleted = |name: &Arc<str>| self.deleted_topics.contains(name, ctx.now);
@@ -110,11 +110,11 @@ impl Handler for Metadata {
             && !request.names_unpublished_topic(&image, &*self.is_hosted)
             && !self.health.needs_liveness_check(|broker| request.names_leader(&image, broker))
         {
-            let answer = request.answer(&image, ctx, &cluster, &forbidden);
+            let response = request.response(&image, ctx, &cluster, &forbidden);
             controllers.create_later(deleted, ctx, CREATION_WAIT);
-            return Reply::Now(answer);
+            return Reply::Now(response);
         }
-        let cell = self.image.clone();
+        let image_cell = self.image.clone();
         let is_hosted = self.is_hosted.clone();
         let ctx = ctx.clone();
         Reply::later(async move {
@@ -124,17 +124,20 @@ impl Handler for Metadata {
             }
             // If this wait times out, the client gets a retriable error.
             let is_listed = |image: &Image| !request.names_unpublished_topic(image, &*is_hosted);
-            let _ = tokio::time::timeout(CREATION_WAIT, cell.watch().until(is_listed)).await;
+            let _ = tokio::time::timeout(CREATION_WAIT, image_cell.watch().until(is_listed)).await;
             cluster.health.wait_for_liveness(|image, broker| request.names_leader(image, broker)).await;
-            let answer = request.answer(&cell.get(), &ctx, &cluster, &refused);
+            let response = request.response(&image_cell.get(), &ctx, &cluster, &refused);
             controllers.create_later(deleted, &ctx, CREATION_WAIT);
-            answer
+            response
         })
     }
 }
 
 /// Returns the topics that the client may create, and the others with their error.
-fn creatable(ctx: &RequestContext, missing: Vec<Arc<str>>) -> (Vec<Arc<str>>, HashMap<Arc<str>, ErrorCode>) {
+fn split_by_create_permission(
+    ctx: &RequestContext,
+    missing: Vec<Arc<str>>,
+) -> (Vec<Arc<str>>, HashMap<Arc<str>, ErrorCode>) {
     if missing.is_empty() || ctx.would_allow(Operation::Create, Resource::CLUSTER) {
         return (missing, HashMap::new());
     }
@@ -161,13 +164,13 @@ fn dedup_topics(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTop
 }
 
 /// Finds a requested topic by its id or name.
-fn find<'a>(image: &'a Image, asked: &MetadataRequestTopic) -> Option<&'a Arc<Topic>> {
-    topic_ref(asked).find(image).ok()
+fn find<'a>(image: &'a Image, requested: &MetadataRequestTopic) -> Option<&'a Arc<Topic>> {
+    topic_ref(requested).find(image).ok()
 }
 
-fn topic_ref(asked: &MetadataRequestTopic) -> TopicRef<'_> {
-    let name = asked.name.as_ref().map_or("", |name| name.as_str());
-    TopicRef::new(!asked.topic_id.is_nil(), TopicId(asked.topic_id), name)
+fn topic_ref(requested: &MetadataRequestTopic) -> TopicRef<'_> {
+    let name = requested.name.as_ref().map_or("", |name| name.as_str());
+    TopicRef::new(!requested.topic_id.is_nil(), TopicId(requested.topic_id), name)
 }
 
 fn is_by_id(topic: &MetadataRequestTopic) -> bool {
@@ -247,7 +250,7 @@ impl MetadataQuery {
     }
 
     /// Returns the valid names of topics that do not exist.
-    fn missing(&self, image: &Image) -> Vec<Arc<str>> {
+    fn missing_topics(&self, image: &Image) -> Vec<Arc<str>> {
         let names = self.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
         let names = names.filter_map(|topic| topic.name.as_ref()).map(|name| name.as_str());
         // Tiered storage creates its own topic, because the broker's default replication factor may be too
@@ -264,28 +267,40 @@ impl MetadataQuery {
     /// Replicas are opened just before their image is published, so they may already have acknowledged a
     /// write from this client.
     fn names_unpublished_topic(&self, image: &Image, is_hosted: &IsHosted) -> bool {
-        self.topics.iter().flatten().any(|asked| find(image, asked).is_none() && is_hosted(topic_ref(asked)))
+        self.topics
+            .iter()
+            .flatten()
+            .any(|requested| find(image, requested).is_none() && is_hosted(topic_ref(requested)))
     }
 
     /// True if the response would name the broker as a leader.
     fn names_leader(&self, image: &Image, broker: NodeId) -> bool {
         let leads = |topic: &Topic| topic.partitions.iter().any(|partition| partition.leader == broker);
-        let Some(asked) = &self.topics else { return image.topics.iter().any(|topic| leads(topic)) };
-        asked.iter().filter_map(|asked| find(image, asked)).any(|topic| leads(topic))
+        let Some(requested) = &self.topics else { return image.topics.iter().any(|topic| leads(topic)) };
+        requested.iter().filter_map(|requested| find(image, requested)).any(|topic| leads(topic))
     }
 
     /// Builds the response. `refused` has the errors of the topics that could not be auto-created.
-    fn answer(
+    fn response(
         &self,
         image: &Image,
         ctx: &RequestContext,
         cluster: &ClusterInfo,
         refused: &HashMap<Arc<str>, ErrorCode>,
     ) -> MetadataResponse {
-        let sees = |topic: &&Arc<Topic>| ctx.would_allow(Operation::Describe, Resource::topic(&topic.name));
+        let may_describe =
+            |topic: &&Arc<Topic>| ctx.would_allow(Operation::Describe, Resource::topic(&topic.name));
         let mut topics: Vec<MetadataResponseTopic> = match &self.topics {
-            None => image.topics.iter().filter(sees).map(|topic| self.describe(image, ctx, topic)).collect(),
-            Some(asked) => asked.iter().map(|asked| self.find(image, ctx, asked, refused)).collect(),
+            None => image
+                .topics
+                .iter()
+                .filter(may_describe)
+                .map(|topic| self.describe(image, ctx, topic))
+                .collect(),
+            Some(requested) => requested
+                .iter()
+                .map(|requested| self.topic_response(image, ctx, requested, refused))
+                .collect(),
         };
         topics.extend(self.hidden.iter().cloned());
         let listed = |broker: &&Arc<BrokerRegistration>| cluster.health.is_listed(broker);
@@ -306,22 +321,23 @@ impl MetadataQuery {
     }
 
     /// Describes a requested topic, or returns the error that explains why it does not exist.
-    fn find(
+    fn topic_response(
         &self,
         image: &Image,
         ctx: &RequestContext,
-        asked: &MetadataRequestTopic,
+        requested: &MetadataRequestTopic,
         refused: &HashMap<Arc<str>, ErrorCode>,
     ) -> MetadataResponseTopic {
-        let unknown =
-            MetadataResponseTopic::default().with_name(asked.name.clone()).with_topic_id(asked.topic_id);
-        if let Some(topic) = find(image, asked) {
+        let unknown = MetadataResponseTopic::default()
+            .with_name(requested.name.clone())
+            .with_topic_id(requested.topic_id);
+        if let Some(topic) = find(image, requested) {
             return self.describe(image, ctx, topic);
         }
-        if !asked.topic_id.is_nil() {
+        if !requested.topic_id.is_nil() {
             return unknown.with_name(None).with_error_code(ErrorCode::UNKNOWN_TOPIC_ID.0);
         }
-        let name = asked.name.as_ref().map_or("", |name| name.as_str());
+        let name = requested.name.as_ref().map_or("", |name| name.as_str());
         let code = match check_name(name) {
             Err(code) => code,
             Ok(()) => refused.get(name).copied().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),

@@ -24,7 +24,7 @@ use ottla_types::{ErrorCode, TopicId};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    coordinators::groups::committed,
+    coordinators::groups::commit_reply,
     repeats::merge_repeats,
     text::shared,
     topics::topic_ref::{TopicRef, take_refused},
@@ -76,7 +76,7 @@ impl Handler for OffsetCommit {
             topics,
         };
         let pending = self.coordinators.submit_for(Some(&ctx.creator()), &request.group_id, commit);
-        committed(&self.coordinators, pending).map(move |outcome| {
+        commit_reply(&self.coordinators, pending).map(move |outcome| {
             fill_in(&mut response, outcome);
             response
         })
@@ -118,16 +118,18 @@ pub(super) fn split_known_partitions(
     topics: &[OffsetCommitRequestTopic],
 ) -> (Vec<CommitTopic>, OffsetCommitResponse) {
     let mut commits = Vec::with_capacity(topics.len());
-    let mut answers = Vec::with_capacity(topics.len());
+    let mut topic_responses = Vec::with_capacity(topics.len());
     for topic in topics {
-        let known = TopicRef::new(by_id, TopicId(topic.topic_id), &topic.name).find(image);
+        let image_topic = TopicRef::new(by_id, TopicId(topic.topic_id), &topic.name).find(image);
         // As in Kafka, a known topic without partitions is not in the response.
-        if known.is_ok() && topic.partitions.is_empty() {
+        if image_topic.is_ok() && topic.partitions.is_empty() {
             continue;
         }
-        let code = |partition: i32| match &known {
+        let code = |partition: i32| match &image_topic {
             Err(error) => error.0,
-            Ok(known) if known.partition(partition).is_none() => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0,
+            Ok(image_topic) if image_topic.partition(partition).is_none() => {
+                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0
+            }
             Ok(_) => PENDING_CODE,
         };
         let partitions = topic.partitions.iter().map(|partition| {
@@ -135,21 +137,25 @@ pub(super) fn split_known_partitions(
                 .with_partition_index(partition.partition_index)
                 .with_error_code(code(partition.partition_index))
         });
-        let answer = OffsetCommitResponseTopic::default()
+        let topic_response = OffsetCommitResponseTopic::default()
             .with_name(topic.name.clone())
             .with_topic_id(topic.topic_id)
             .with_partitions(partitions.collect());
-        answers.push(answer);
-        let open =
+        topic_responses.push(topic_response);
+        let to_commit =
             topic.partitions.iter().filter(|partition| code(partition.partition_index) == PENDING_CODE);
-        let open: Vec<CommitPartition> = open.map(commit).collect();
-        if let Ok(known) = &known
-            && !open.is_empty()
+        let to_commit: Vec<CommitPartition> = to_commit.map(commit).collect();
+        if let Ok(image_topic) = &image_topic
+            && !to_commit.is_empty()
         {
-            commits.push(CommitTopic { name: known.name.clone(), topic_id: known.id, partitions: open });
+            commits.push(CommitTopic {
+                name: image_topic.name.clone(),
+                topic_id: image_topic.id,
+                partitions: to_commit,
+            });
         }
     }
-    (commits, OffsetCommitResponse::default().with_topics(answers))
+    (commits, OffsetCommitResponse::default().with_topics(topic_responses))
 }
 
 /// Placeholder for the coordinator's code. Kafka has no such code.
@@ -166,7 +172,7 @@ fn commit(partition: &OffsetCommitRequestPartition) -> CommitPartition {
 
 /// Replaces the placeholders with the coordinator's codes, which have the same order.
 pub(super) fn fill_in(response: &mut OffsetCommitResponse, outcome: Outcome<OffsetCommitResult>) {
-    let answer = outcome.unwrap_or_else(|error| OffsetCommitResult {
+    let result = outcome.unwrap_or_else(|error| OffsetCommitResult {
         error,
         topics: Vec::new(),
         first_commit_group: None,
@@ -175,10 +181,10 @@ pub(super) fn fill_in(response: &mut OffsetCommitResponse, outcome: Outcome<Offs
         topic.partitions.is_empty()
             || topic.partitions.iter().any(|partition| partition.error_code != PENDING_CODE)
     });
-    let mut codes = answer.topics.into_iter().flatten();
+    let mut codes = result.topics.into_iter().flatten();
     let partitions = response.topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut());
-    for open in partitions.filter(|partition| partition.error_code == PENDING_CODE) {
-        open.error_code = codes.next().unwrap_or(answer.error).0;
+    for pending_partition in partitions.filter(|partition| partition.error_code == PENDING_CODE) {
+        pending_partition.error_code = codes.next().unwrap_or(result.error).0;
     }
     if has_refusals {
         merge_topics(response);

@@ -92,24 +92,25 @@ fn split(image: &Image, topics: &[OffsetDeleteRequestTopic]) -> (Topics, Topics)
 
 /// Returns the error of the group, or the errors of all partitions. Partitions that do not exist come first.
 fn response(known: Topics, unknown: Topics, outcome: Outcome<OffsetDeleteResult>) -> OffsetDeleteResponse {
-    let answer = outcome.unwrap_or_else(|error| OffsetDeleteResult { error, topics: Vec::new() });
-    if answer.error != ErrorCode::NONE {
-        return OffsetDeleteResponse::default().with_error_code(answer.error.0);
+    let result = outcome.unwrap_or_else(|error| OffsetDeleteResult { error, topics: Vec::new() });
+    if result.error != ErrorCode::NONE {
+        return OffsetDeleteResponse::default().with_error_code(result.error.0);
     }
     // Kafka merges topics that the request names twice only if a part of the request is unknown.
-    let merges = !unknown.is_empty();
+    let should_merge = !unknown.is_empty();
     let unknown = unknown.into_iter().map(|topic| (topic, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     let mut topics: Vec<OffsetDeleteResponseTopic> = Vec::new();
-    let mut places: HashMap<TopicName, usize> = HashMap::new();
-    for ((name, partitions), error) in unknown.chain(known.into_iter().zip(answer.topics)) {
-        let place = if merges { *places.entry(name.clone()).or_insert(topics.len()) } else { topics.len() };
-        if place == topics.len() {
+    let mut positions: HashMap<TopicName, usize> = HashMap::new();
+    for ((name, partitions), error) in unknown.chain(known.into_iter().zip(result.topics)) {
+        let position =
+            if should_merge { *positions.entry(name.clone()).or_insert(topics.len()) } else { topics.len() };
+        if position == topics.len() {
             topics.push(OffsetDeleteResponseTopic::default().with_name(name));
         }
         let partition = |partition: i32| {
             OffsetDeleteResponsePartition::default().with_partition_index(partition).with_error_code(error.0)
         };
-        topics[place].partitions.extend(partitions.into_iter().map(partition));
+        topics[position].partitions.extend(partitions.into_iter().map(partition));
     }
     OffsetDeleteResponse::default().with_topics(topics)
 }
@@ -134,8 +135,8 @@ mod tests {
 
     #[test]
     fn returns_only_the_error_when_the_group_is_unknown() {
-        let answer = OffsetDeleteResult { error: ErrorCode::GROUP_ID_NOT_FOUND, topics: Vec::new() };
-        let ours = response(vec![], vec![(name("t"), vec![0])], Ok(answer));
+        let result = OffsetDeleteResult { error: ErrorCode::GROUP_ID_NOT_FOUND, topics: Vec::new() };
+        let ours = response(vec![], vec![(name("t"), vec![0])], Ok(result));
         recorded::check(47, 0, &ours, "00450000000000000000");
     }
 

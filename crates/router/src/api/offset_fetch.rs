@@ -48,7 +48,7 @@ const STORED_OFFSET: i64 = -1000;
 pub(crate) struct OffsetFetch {
     pub(crate) image: Arc<ImageCell>,
     pub(crate) coordinators: Arc<Coordinators>,
-    pub(crate) log_ends: Arc<OffsetLookup>,
+    pub(crate) offset_lookup: Arc<OffsetLookup>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
@@ -62,7 +62,9 @@ fn authorize_single(
     if !ctx.allows(Operation::Describe, Resource::group(&request.group_id)) {
         let refused = Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
         return Authorization::refuse(
-            GroupOffsetsQuery::single(request).answer(image, version, refused).single(version),
+            GroupOffsetsQuery::single(request)
+                .to_result(image, version, refused)
+                .into_single_response(version),
         );
     }
     let Some(topics) = &mut request.topics else {
@@ -75,7 +77,9 @@ fn authorize_single(
     Authorization::without(denied, move |response: &mut OffsetFetchResponse, denied| {
         if response.error_code == ErrorCode::NONE.0 {
             let denied = OffsetFetchRequest::default().with_topics(Some(denied));
-            response.topics.extend(GroupOffsetsQuery::single(&denied).denied().single(version).topics);
+            response.topics.extend(
+                GroupOffsetsQuery::single(&denied).into_denied_result().into_single_response(version).topics,
+            );
         }
     })
 }
@@ -115,7 +119,7 @@ fn authorize_groups(
             if denied.topics.is_none() {
                 group.topics.retain(|topic| ctx.allows(Operation::Describe, Resource::topic(&topic.name)));
             }
-            group.topics.extend(denied.denied().group().topics);
+            group.topics.extend(denied.into_denied_result().into_group_response().topics);
         }
         response.groups.extend(refused.into_iter().map(|group| {
             OffsetFetchResponseGroup::default()
@@ -151,27 +155,28 @@ impl Handler for OffsetFetch {
         let version = ctx.api_version;
         let image = self.image.get();
         let stable = request.require_stable;
-        let wanted: Vec<GroupOffsetsQuery> = if has_several_groups(version) {
+        let query: Vec<GroupOffsetsQuery> = if has_several_groups(version) {
             GroupOffsetsQuery::groups(&image, version, &request.groups)
         } else {
             vec![GroupOffsetsQuery::single(&request)]
         };
-        let requests = wanted.iter().map(|wanted| wanted.request(stable)).map(|it| (it.group_id.clone(), it));
+        let requests = query.iter().map(|query| query.request(stable)).map(|it| (it.group_id.clone(), it));
         let mut reply = ask_all(&self.coordinators, requests);
         // Adjust restored offsets only for consumers, which name their partitions. Tools that list all
         // offsets must keep working when partition leaders are unavailable.
         if let Some(restored) = RestoredOffsets::of(&image, self.clock.earliest())
-            && wanted.iter().any(|group| group.topics.is_some())
+            && query.iter().any(|group| group.topics.is_some())
         {
-            reply = restored.raise(reply, self.log_ends.clone());
+            reply = restored.raise(reply, self.offset_lookup.clone());
         }
         reply.map(move |outcomes| {
-            let mut answers =
-                wanted.iter().zip(outcomes).map(|(wanted, outcome)| wanted.answer(&image, version, outcome));
+            let mut all_results =
+                query.iter().zip(outcomes).map(|(query, outcome)| query.to_result(&image, version, outcome));
             if has_several_groups(version) {
-                OffsetFetchResponse::default().with_groups(answers.map(GroupOffsetsResult::group).collect())
+                OffsetFetchResponse::default()
+                    .with_groups(all_results.map(GroupOffsetsResult::into_group_response).collect())
             } else {
-                answers.next().map(|answer| answer.single(version)).unwrap_or_default()
+                all_results.next().map(|result| result.into_single_response(version)).unwrap_or_default()
             }
         })
     }
@@ -227,8 +232,8 @@ impl GroupOffsetsQuery {
         };
         let groups = groups.iter().map(|group| Self::group(image, version, group));
         let mut kept = merge_repeats(groups, |group| group.group_id.clone(), merge);
-        for wanted in &mut kept {
-            wanted.topics = wanted.topics.take().map(|topics| merged(topics.into_iter()));
+        for query in &mut kept {
+            query.topics = query.topics.take().map(|topics| merged(topics.into_iter()));
         }
         kept
     }
@@ -254,7 +259,7 @@ impl GroupOffsetsQuery {
     }
 
     /// Returns the response for topics that the client may not see.
-    fn denied(self) -> GroupOffsetsResult {
+    fn into_denied_result(self) -> GroupOffsetsResult {
         let code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
         let topics = self.topics.iter().flatten().map(|(topic, _)| failed(topic, code)).collect();
         GroupOffsetsResult { group_id: self.group_id, error: ErrorCode::NONE, topics }
@@ -272,41 +277,46 @@ impl GroupOffsetsQuery {
     }
 
     /// Adapts the coordinator's outcome to the request's version, and adds the topics whose id is unknown.
-    fn answer(&self, image: &Image, version: i16, outcome: Outcome<OffsetFetchResult>) -> GroupOffsetsResult {
-        let mut answer = outcome.unwrap_or_else(|error| OffsetFetchResult { error, topics: Vec::new() });
-        let is_late = answer.error == ErrorCode::COORDINATOR_NOT_AVAILABLE;
-        let must_repeat = is_late || answer.error == ErrorCode::NOT_COORDINATOR;
-        if is_late {
+    fn to_result(
+        &self,
+        image: &Image,
+        version: i16,
+        outcome: Outcome<OffsetFetchResult>,
+    ) -> GroupOffsetsResult {
+        let mut result = outcome.unwrap_or_else(|error| OffsetFetchResult { error, topics: Vec::new() });
+        let is_unavailable = result.error == ErrorCode::COORDINATOR_NOT_AVAILABLE;
+        let must_retry = is_unavailable || result.error == ErrorCode::NOT_COORDINATOR;
+        if is_unavailable {
             // Java clients before 3.9 and librdkafka give up after COORDINATOR_NOT_AVAILABLE, but all clients
             // retry this error.
-            answer.error = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
+            result.error = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
         }
         let topics = match &self.topics {
             // Version 1 has no top-level error, so every partition gets the error.
-            Some(wanted) if answer.error != ErrorCode::NONE && !has_top_level_error(version) => {
-                wanted.iter().map(|(topic, _)| failed(topic, answer.error)).collect()
+            Some(requested) if result.error != ErrorCode::NONE && !has_top_level_error(version) => {
+                requested.iter().map(|(topic, _)| failed(topic, result.error)).collect()
             }
-            Some(wanted) if must_repeat && has_unstable_offsets(version) => {
-                wanted.iter().map(|(topic, _)| retriable_partitions(topic)).collect()
+            Some(requested) if must_retry && has_unstable_offsets(version) => {
+                requested.iter().map(|(topic, _)| retriable_partitions(topic)).collect()
             }
-            _ if answer.error != ErrorCode::NONE => Vec::new(),
-            Some(wanted) => {
+            _ if result.error != ErrorCode::NONE => Vec::new(),
+            Some(requested) => {
                 // As in Kafka, unknown topics come last.
-                let unknown = wanted.iter().filter(|(_, known)| !known);
-                answer.topics.extend(unknown.map(|(topic, _)| failed(topic, ErrorCode::UNKNOWN_TOPIC_ID)));
-                answer.topics
+                let unknown = requested.iter().filter(|(_, known)| !known);
+                result.topics.extend(unknown.map(|(topic, _)| failed(topic, ErrorCode::UNKNOWN_TOPIC_ID)));
+                result.topics
             }
             None if has_topic_ids(version) => {
                 // A deleted topic has no id, so the response cannot contain it.
-                let named = answer.topics.into_iter().filter_map(|topic| {
+                let named = result.topics.into_iter().filter_map(|topic| {
                     let topic_id = image.topic(&topic.name)?.id;
                     Some(FetchedTopic { topic_id, ..topic })
                 });
                 named.collect()
             }
-            None => answer.topics,
+            None => result.topics,
         };
-        GroupOffsetsResult { group_id: self.group_id.clone(), error: answer.error, topics }
+        GroupOffsetsResult { group_id: self.group_id.clone(), error: result.error, topics }
     }
 }
 
@@ -350,14 +360,14 @@ struct GroupOffsetsResult {
 }
 
 impl GroupOffsetsResult {
-    fn group(self) -> OffsetFetchResponseGroup {
-        let partition = |found: &FetchedPartition| {
+    fn into_group_response(self) -> OffsetFetchResponseGroup {
+        let partition = |fetched: &FetchedPartition| {
             OffsetFetchResponsePartitions::default()
-                .with_partition_index(found.partition)
-                .with_committed_offset(found.offset)
-                .with_committed_leader_epoch(found.leader_epoch)
-                .with_metadata(Some(wire(&found.metadata)))
-                .with_error_code(found.error.0)
+                .with_partition_index(fetched.partition)
+                .with_committed_offset(fetched.offset)
+                .with_committed_leader_epoch(fetched.leader_epoch)
+                .with_metadata(Some(wire(&fetched.metadata)))
+                .with_error_code(fetched.error.0)
         };
         let topic = |topic: &FetchedTopic| {
             OffsetFetchResponseTopics::default()
@@ -371,14 +381,14 @@ impl GroupOffsetsResult {
             .with_topics(self.topics.iter().map(topic).collect())
     }
 
-    fn single(self, version: i16) -> OffsetFetchResponse {
-        let partition = |found: &FetchedPartition| {
+    fn into_single_response(self, version: i16) -> OffsetFetchResponse {
+        let partition = |fetched: &FetchedPartition| {
             OffsetFetchResponsePartition::default()
-                .with_partition_index(found.partition)
-                .with_committed_offset(found.offset)
-                .with_committed_leader_epoch(found.leader_epoch)
-                .with_metadata(Some(wire(&found.metadata)))
-                .with_error_code(found.error.0)
+                .with_partition_index(fetched.partition)
+                .with_committed_offset(fetched.offset)
+                .with_committed_leader_epoch(fetched.leader_epoch)
+                .with_metadata(Some(wire(&fetched.metadata)))
+                .with_error_code(fetched.error.0)
         };
         let topic = |topic: &FetchedTopic| {
             OffsetFetchResponseTopic::default()
@@ -431,9 +441,9 @@ mod tests {
             let topics = vec![FetchedTopic { name: "t".into(), topic_id, partitions }];
             let answered = GroupOffsetsResult { group_id: GroupId(wire("probe")), error, topics };
             let ours = if has_several_groups(version) {
-                OffsetFetchResponse::default().with_groups(vec![answered.group()])
+                OffsetFetchResponse::default().with_groups(vec![answered.into_group_response()])
             } else {
-                answered.single(version)
+                answered.into_single_response(version)
             };
             recorded::check(9, version, &ours, body);
         }
@@ -447,7 +457,7 @@ mod tests {
         assert_eq!((fetch.member_id.as_deref(), fetch.member_epoch), (Some("m"), 4));
         let error = ErrorCode::STALE_MEMBER_EPOCH;
         let stale = Ok(OffsetFetchResult { error, topics: Vec::new() });
-        assert_eq!(wanted.answer(&Image::new(), 9, stale).group().error_code, error.0);
+        assert_eq!(wanted.to_result(&Image::new(), 9, stale).into_group_response().error_code, error.0);
     }
 
     /// Returns the error of the group, and the offset and error of each partition, if a request for two
@@ -457,13 +467,13 @@ mod tests {
         let topics = Some(vec![(topic, true)]);
         let wanted =
             GroupOffsetsQuery { group_id: GroupId(wire("g")), member_id: None, member_epoch: -1, topics };
-        let answered = wanted.answer(&Image::new(), version, Err(error));
+        let answered = wanted.to_result(&Image::new(), version, Err(error));
         if has_several_groups(version) {
-            let group = answered.group();
+            let group = answered.into_group_response();
             let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
             return (group.error_code, partitions.map(|it| (it.committed_offset, it.error_code)).collect());
         }
-        let response = answered.single(version);
+        let response = answered.into_single_response(version);
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         (response.error_code, partitions.map(|it| (it.committed_offset, it.error_code)).collect())
     }

@@ -29,25 +29,25 @@ pub(crate) struct OffsetForLeaderEpoch {
 impl OffsetForLeaderEpoch {
     /// Returns the end of the requested epoch, if this broker leads the partition in the client's current
     /// leader epoch.
-    fn end(
+    fn epoch_end(
         &self,
         hosted: Option<&HostedTopic>,
         topic: &str,
-        asked: &OffsetForLeaderPartition,
+        requested: &OffsetForLeaderPartition,
     ) -> Result<EpochEnd, ErrorCode> {
-        let Some(replica) = hosted.and_then(|hosted| hosted.partition(asked.partition)) else {
-            return Err(TopicRef::Name(topic).not_hosted_error(&self.image.load(), asked.partition));
+        let Some(replica) = hosted.and_then(|hosted| hosted.partition(requested.partition)) else {
+            return Err(TopicRef::Name(topic).not_hosted_error(&self.image.load(), requested.partition));
         };
         let view = replica.view();
         // Unlike in Fetch, only -1 stands for "no epoch" here.
-        if asked.current_leader_epoch < -1 {
+        if requested.current_leader_epoch < -1 {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
-        view.check_epoch(asked.current_leader_epoch)?;
+        view.check_epoch(requested.current_leader_epoch)?;
         if !view.is_leader {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        Ok(replica.end_of_epoch(asked.leader_epoch))
+        Ok(replica.end_of_epoch(requested.leader_epoch))
     }
 }
 
@@ -64,9 +64,9 @@ impl Handler for OffsetForLeaderEpoch {
         let topics = &mut request.topics;
         let denied = ctx.take_denied(Operation::Describe, topics, |topic| Resource::topic(&topic.topic));
         Authorization::without(denied, |response: &mut OffsetForLeaderEpochResponse, denied| {
-            let refused = |asked: &OffsetForLeaderPartition| {
+            let refused = |requested: &OffsetForLeaderPartition| {
                 EpochEndOffset::default()
-                    .with_partition(asked.partition)
+                    .with_partition(requested.partition)
                     .with_error_code(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
             };
             response.topics.extend(denied.into_iter().map(|topic| {
@@ -79,12 +79,12 @@ impl Handler for OffsetForLeaderEpoch {
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let topics = request.topics.into_iter().map(|topic| {
             let hosted = self.replicas.topic(&topic.topic);
-            let partitions = topic.partitions.iter().map(|asked| {
-                let end = self.end(hosted.as_deref(), &topic.topic, asked);
+            let partitions = topic.partitions.iter().map(|requested| {
+                let end = self.epoch_end(hosted.as_deref(), &topic.topic, requested);
                 let (end, code) =
                     end.map_or_else(|code| (EpochEnd::UNKNOWN, code), |end| (end, ErrorCode::NONE));
                 EpochEndOffset::default()
-                    .with_partition(asked.partition)
+                    .with_partition(requested.partition)
                     .with_error_code(code.0)
                     .with_leader_epoch(end.epoch)
                     .with_end_offset(end.end_offset)

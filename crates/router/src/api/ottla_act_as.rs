@@ -33,7 +33,7 @@ pub(crate) struct ConsoleUser {
     pub(crate) node: RelaySender,
 }
 
-fn answer(code: ErrorCode) -> OttlaActAsResponse {
+fn response(code: ErrorCode) -> OttlaActAsResponse {
     OttlaActAsResponse::default().with_error_code(code.0)
 }
 
@@ -48,7 +48,7 @@ impl Handler for OttlaActAs {
         if ctx.allows(Operation::Alter, Resource::CLUSTER) && ctx.is_broker() {
             return Authorization::Pass;
         }
-        Authorization::refuse(answer(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
+        Authorization::refuse(response(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
@@ -60,14 +60,14 @@ impl Handler for OttlaActAs {
                 ctx.principal.as_str(),
                 ctx.peer
             );
-            return Reply::Now(answer(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+            return Reply::Now(response(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
         }
         let user = Principal::decode(request.principal).zip(request.address.parse().ok());
         let user = user.map(|(principal, address)| ConsoleUser { principal, address, node: ctx.as_relay() });
         // The holder of a delegation token must not become a user who may create further tokens.
         let may_act = *ctx.listener == *self.listener && !ctx.principal.has_token;
         let is_set = may_act && user.is_some_and(|user| ctx.client.user.set(Box::new(user)).is_ok());
-        Reply::Now(answer(if is_set { ErrorCode::NONE } else { ErrorCode::INVALID_REQUEST }))
+        Reply::Now(response(if is_set { ErrorCode::NONE } else { ErrorCode::INVALID_REQUEST }))
     }
 }
 

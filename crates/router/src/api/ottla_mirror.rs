@@ -42,10 +42,10 @@ impl Handler for OttlaMirror {
         if !matches!(query.action, Action::Describe) && !ctx.allows(Operation::Alter, Resource::CLUSTER) {
             return Reply::Now(refusal(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ""));
         }
-        let answer = (self.0)(query);
+        let statuses = (self.0)(query);
         let ctx = ctx.clone();
         let reply = Reply::later(async move {
-            match answer.await {
+            match statuses.await {
                 Ok(mut mirrors) => {
                     mirrors.iter_mut().for_each(|status| hide(&ctx, status));
                     OttlaMirrorResponse::default().with_report(to_json(&mirrors))

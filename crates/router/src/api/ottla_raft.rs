@@ -88,7 +88,7 @@ impl Handler for OttlaRaft {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if ctx.client.is_proxied() {
-            self.connections.proxied(ctx.peer.ip());
+            self.connections.record_proxy(ctx.peer.ip());
         }
         let mut code = self.check(&request, ctx);
         let mut response = OttlaRaftResponse::default();
@@ -105,7 +105,7 @@ impl Handler for OttlaRaft {
                 );
                 code = ErrorCode::INVALID_VOTER_KEY;
             } else {
-                self.sender.accepted(&request, &mut response);
+                self.sender.on_request_accepted(&request, &mut response);
             }
         }
         Reply::Now(OttlaRaftResponse { error_code: code.0, ..response })

@@ -86,14 +86,14 @@ impl Handler for OttlaReport {
     fn handle(&self, ctx: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
         // A report is expensive, so it is restricted to the console, brokers, and clients with Describe on
         // the cluster, such as `ottla cluster status`.
-        let is_of_node = ctx.client.user.get().is_some() || ctx.is_broker();
-        if !is_of_node && !ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
+        let is_console_or_broker = ctx.client.user.get().is_some() || ctx.is_broker();
+        if !is_console_or_broker && !ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
             return Reply::Now(ReportReply::Refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
         }
         let denied = request.parts & denied_parts(ctx);
         request.parts &= !denied;
         let name = request.name.clone();
-        let Some(probes) = probes(ctx, &request.probes) else {
+        let Some(probes) = parse_probes(ctx, &request.probes) else {
             return Reply::Now(ReportReply::Refused(ErrorCode::INVALID_REQUEST));
         };
         let has_all_groups = request.parts & section::GROUPS != 0 && name.is_none();
@@ -127,7 +127,7 @@ impl Handler for OttlaReport {
 
 /// Parses the probes, and clears the topic name of those that the client may not describe. Describe is
 /// enough, because it also reveals timestamps through ListOffsets.
-fn probes(ctx: &RequestContext, json: &[u8]) -> Option<Vec<Probe>> {
+fn parse_probes(ctx: &RequestContext, json: &[u8]) -> Option<Vec<Probe>> {
     let mut probes: Vec<Probe> = match json.len() {
         0 => Vec::new(),
         1..=MAX_PROBE_BYTES => {
@@ -169,12 +169,13 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     // of them.
     let sees_groups =
         report.groups.iter().all(|it| sees_group(&it.id) && it.topics.iter().all(|it| sees_topic(&it.0)));
-    let sees_queues = report.queues.iter().all(|it| sees_group(&it.group) && sees_topic(&it.topic));
+    let sees_share_partitions = report.queues.iter().all(|it| sees_group(&it.group) && sees_topic(&it.topic));
     // If the group has moved to another coordinator, this broker no longer knows its topics. Describe on the
     // group and the cluster is enough then, because the cluster's charts show such sums too.
     let has_moved = report.groups.is_empty() && report.queues.is_empty();
-    let sees_past = name.is_some_and(sees_group) && ctx.would_allow(Operation::Describe, Resource::CLUSTER);
-    if !sees_groups || !sees_queues || (has_moved && !sees_past) {
+    let may_see_history =
+        name.is_some_and(sees_group) && ctx.would_allow(Operation::Describe, Resource::CLUSTER);
+    if !sees_groups || !sees_share_partitions || (has_moved && !may_see_history) {
         report.lag_history.clear();
         report.lag_gaps.clear();
     }
@@ -184,14 +185,20 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     report.other_dead_letter_topics.retain(|topic| sees_topic(topic));
     report.open_transactions.retain(|(topic, _)| sees_topic(topic));
     // `grows` is computed over all topics of a group, so clear it if any of them is hidden.
-    let hidden = report.queues.extract_if(.., |queue| !sees_group(&queue.group) || !sees_topic(&queue.topic));
-    let partial: HashSet<_> = hidden.map(|queue| queue.group).collect();
-    report.queues.iter_mut().for_each(|queue| queue.grows &= !partial.contains(&queue.group));
-    for queue in &mut report.queues {
-        if queue.dead_letter_topic.take_if(|topic| !sees_topic(topic)).is_some() {
-            queue.hides_dead_letters = true;
+    let hidden = report.queues.extract_if(.., |share_partition| {
+        !sees_group(&share_partition.group) || !sees_topic(&share_partition.topic)
+    });
+    let partial: HashSet<_> = hidden.map(|share_partition| share_partition.group).collect();
+    report
+        .queues
+        .iter_mut()
+        .for_each(|share_partition| share_partition.grows &= !partial.contains(&share_partition.group));
+    for share_partition in &mut report.queues {
+        if share_partition.dead_letter_topic.take_if(|topic| !sees_topic(topic)).is_some() {
+            share_partition.hides_dead_letters = true;
             let hidden = "Writing to the dead letter topic fails. See the broker's log for the reason";
-            queue.dead_letter_error = queue.dead_letter_error.as_ref().map(|_| hidden.to_owned());
+            share_partition.dead_letter_error =
+                share_partition.dead_letter_error.as_ref().map(|_| hidden.to_owned());
         }
     }
     report.hides_groups = remove_hidden(&mut report.groups, |group| !sees_group(&group.id));

@@ -74,7 +74,7 @@ impl Handler for OttlaSchemas {
 impl OttlaSchemas {
     /// Executes a request whose sender is already authorized.
     pub fn answer(self, request: OttlaSchemasRequest) -> BoxFuture<'static, OttlaSchemasResponse> {
-        let answer = async move {
+        let result = async move {
             let action = SchemasAction::of(&request).ok_or(ErrorCode::INVALID_REQUEST)?;
             if action == SchemasAction::Append {
                 self.replicas.claim_schemas(CLAIM_MS);
@@ -89,7 +89,7 @@ impl OttlaSchemas {
                 SchemasAction::CheckGroup => self.check_group().await,
             }
         };
-        answer.map(|answer| answer.unwrap_or_else(refusal)).boxed()
+        result.map(|result| result.unwrap_or_else(refusal)).boxed()
     }
 
     /// Returns this broker's replica of `_schemas`, after checking that the request's topic id belongs to
@@ -110,7 +110,7 @@ impl OttlaSchemas {
         if !has_session && !replica.commits_alone(view.leader_epoch) {
             return Err(ErrorCode::STALE_BROKER_EPOCH);
         }
-        Ok(progress(&view, 0))
+        Ok(progress_response(&view, 0))
     }
 
     /// Fails with NON_EMPTY_GROUP if the group [`SchemaRegistryConfig::GROUP`] has members.
@@ -138,7 +138,7 @@ fn refusal(code: ErrorCode) -> OttlaSchemasResponse {
 }
 
 /// Returns a response without batches.
-fn progress(view: &PartitionView, next: Offset) -> OttlaSchemasResponse {
+fn progress_response(view: &PartitionView, next: Offset) -> OttlaSchemasResponse {
     // The previous leader may have acknowledged records beyond a new leader's high watermark.
     let end = view.high_watermark.max(view.epoch_start);
     OttlaSchemasResponse { end, next, ..OttlaSchemasResponse::default() }
@@ -157,7 +157,7 @@ fn or_log_start(replica: &Replica, from: ReadPosition) -> ReadPosition {
 async fn read(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> SchemasResult {
     wait_for_records(&[(replica.clone(), position(request))], WAIT).await;
     let read = LeaderRead::read(replica, or_log_start(replica, position(request)), READ_BYTES)?;
-    Ok(OttlaSchemasResponse { batches: read.batches, ..progress(&read.view, read.next) })
+    Ok(OttlaSchemasResponse { batches: read.batches, ..progress_response(&read.view, read.next) })
 }
 
 /// Appends the batch if the log ends at the sender's offset, and waits for the in-sync replicas.

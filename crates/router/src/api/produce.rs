@@ -80,14 +80,14 @@ pub(crate) struct Produce {
 struct Appender {
     replicas: Arc<ReplicaManager>,
     schemas: Arc<dyn SchemaChecks>,
-    refused: Mutex<RecentRefusals>,
+    recent_refusals: Mutex<RecentRefusals>,
 }
 
 /// The state of a request after each of its batches has been appended, refused or postponed.
 struct ProduceProgress {
     acks: i16,
     /// The partitions that a transaction writes to for the first time.
-    joined: VerifiedPartitions,
+    verified: VerifiedPartitions,
     /// Lets the tail cache (the in-memory cache of each log's newest batches) count the request's buffer only
     /// once. `None` once all batches are appended.
     frame: Option<FrameRef>,
@@ -113,19 +113,22 @@ impl Produce {
         transactions: Arc<Coordinators<Transactions>>,
         schemas: Arc<dyn SchemaChecks>,
     ) -> Self {
-        Self { appender: Arc::new(Appender { replicas, schemas, refused: Mutex::default() }), transactions }
+        Self {
+            appender: Arc::new(Appender { replicas, schemas, recent_refusals: Mutex::default() }),
+            transactions,
+        }
     }
 
     /// Returns the reply to a request with postponed batches.
-    fn reply_after_wait(&self, ctx: &RequestContext, written: ProduceProgress) -> Reply<ProduceResponse> {
+    fn reply_after_wait(&self, ctx: &RequestContext, progress: ProduceProgress) -> Reply<ProduceResponse> {
         let appender = self.appender.clone();
         let ctx = ctx.clone();
-        if written.acks == 0 {
+        if progress.acks == 0 {
             return Reply::NoneLater(
-                async move { appender.resume(&ctx, written).await.check_acks_zero() }.boxed(),
+                async move { appender.resume(&ctx, progress).await.check_acks_zero() }.boxed(),
             );
         }
-        Reply::later(async move { appender.resume(&ctx, written).await.acknowledged(appender).await })
+        Reply::later(async move { appender.resume(&ctx, progress).await.wait_for_acks(appender).await })
             .before_next_request()
     }
 }
@@ -169,51 +172,52 @@ impl Handler for Produce {
         let acks = request.acks;
         // As in Kafka, the response omits topics without partitions.
         request.topic_data.retain(|topic| !topic.partition_data.is_empty());
-        let joining = match request_error(&request) {
+        let verification = match request_error(&request) {
             Some(error) => Err(error),
             None => PendingVerification::begin(&self.appender.replicas, ctx.api_version, &request),
         };
-        let joining = match joining {
+        let verification = match verification {
             Err((code, _)) if acks == 0 => return Reply::Close(acks_zero_close_reason(code)),
             Ok(Some(_)) if acks == 0 => {
                 return Reply::Close("a transaction needs acks=all, not acks=0".into());
             }
             Err((code, message)) => return Reply::Now(refuse_all(request, code, message)),
-            Ok(joining) => joining,
+            Ok(verification) => verification,
         };
-        let mut joined = VerifiedPartitions::default();
-        if let Some(joining) = joining {
+        let mut verified = VerifiedPartitions::default();
+        if let Some(verification) = verification {
             let transactions = self.transactions.clone();
-            let mut answer = async move { joining.finish(&transactions).await }.boxed();
+            let mut verifying = async move { verification.finish(&transactions).await }.boxed();
             // The coordinator usually answers at once if it is on this broker and the client has added the
             // partitions.
-            joined = match (&mut answer).now_or_never() {
-                Some(joined) => joined,
+            verified = match (&mut verifying).now_or_never() {
+                Some(verified) => verified,
                 None => {
                     let appender = self.appender.clone();
                     let ctx = ctx.clone();
                     return Reply::later(async move {
-                        let written = appender.append(&ctx, request, answer.await);
-                        appender.resume(&ctx, written).await.acknowledged(appender).await
+                        let progress = appender.append(&ctx, request, verifying.await);
+                        appender.resume(&ctx, progress).await.wait_for_acks(appender).await
                     })
                     .before_next_request();
                 }
             };
         }
-        let mut written = self.appender.append(ctx, request, joined);
-        if !written.postponed.batches.is_empty() {
-            return self.reply_after_wait(ctx, written);
+        let mut progress = self.appender.append(ctx, request, verified);
+        if !progress.postponed.batches.is_empty() {
+            return self.reply_after_wait(ctx, progress);
         }
         if acks == 0 {
-            return written.check_acks_zero().map_or_else(Reply::Close, |()| Reply::None);
+            return progress.check_acks_zero().map_or_else(Reply::Close, |()| Reply::None);
         }
-        if written.pending_acks.iter().all(|pending_ack| pending_ack.ready() == Some(ErrorCode::NONE)) {
-            return Reply::Now(written.response);
+        if progress.pending_acks.iter().all(|pending_ack| pending_ack.ready() == Some(ErrorCode::NONE)) {
+            return Reply::Now(progress.response);
         }
         // Release the request's frame during the wait. Otherwise a slow follower of one partition could tie
         // up the request memory that all producers need.
-        let holds = detach(&mut written.response.responses) + written.pending_acks.len() * WAITING_BYTES;
-        Reply::later(written.acknowledged(self.appender.clone())).holding(holds)
+        let retained_bytes =
+            detach(&mut progress.response.responses) + progress.pending_acks.len() * WAITING_BYTES;
+        Reply::later(progress.wait_for_acks(self.appender.clone())).holding(retained_bytes)
     }
 }
 
@@ -223,11 +227,11 @@ impl Appender {
         &self,
         ctx: &RequestContext,
         request: ProduceRequest,
-        joined: VerifiedPartitions,
+        verified: VerifiedPartitions,
     ) -> ProduceProgress {
-        let written = ProduceProgress {
+        let progress = ProduceProgress {
             acks: request.acks,
-            joined,
+            verified,
             frame: Some(FrameRef::new(ctx.frame_bytes)),
             response: ProduceResponse::default().with_responses(Vec::with_capacity(request.topic_data.len())),
             failed: false,
@@ -239,9 +243,9 @@ impl Appender {
             version: ctx.api_version,
             listener: Arc::clone(&ctx.listener),
         };
-        let mut appending = Appending { handler: self, ctx, waited: None, written };
+        let mut appending = Appending { appender: self, ctx, wait_result: None, progress };
         let slice = TimeSlice::begin();
-        slice.for_each(request.topic_data, |topic| appending.topic(topic, &slice));
+        slice.for_each(request.topic_data, |topic| appending.append_topic(topic, &slice));
         appending.finish()
     }
 }
@@ -263,7 +267,7 @@ impl ProduceProgress {
     }
 
     /// Returns the response after all in-sync replicas have the batches.
-    async fn acknowledged(self, appender: Arc<Appender>) -> ProduceResponse {
+    async fn wait_for_acks(self, appender: Arc<Appender>) -> ProduceResponse {
         let Self { mut response, pending_acks, response_indexes, .. } = self;
         let results = PendingAck::wait_all(&pending_acks, self.timeout).await;
         let failed = results.iter().any(|code| *code != ErrorCode::NONE);
@@ -271,7 +275,7 @@ impl ProduceProgress {
             response.responses[topic].partition_responses[partition].error_code = code.0;
         }
         if failed {
-            name_leaders(&mut response, &appender.replicas.image(), self.version, &self.listener);
+            add_leader_hints(&mut response, &appender.replicas.image(), self.version, &self.listener);
         }
         response
     }
@@ -287,7 +291,7 @@ fn knows_leaders(version: i16) -> bool {
     version >= 10
 }
 
-fn failed(index: i32, code: ErrorCode) -> PartitionProduceResponse {
+fn partition_error(index: i32, code: ErrorCode) -> PartitionProduceResponse {
     PartitionProduceResponse::default()
         .with_index(index)
         .with_error_code(code.0)
@@ -308,7 +312,7 @@ fn detach(topics: &mut [TopicProduceResponse]) -> usize {
 }
 
 /// Adds leaders and their addresses for partitions that other brokers lead (KIP-951).
-fn name_leaders(response: &mut ProduceResponse, image: &Image, version: i16, listener: &str) {
+fn add_leader_hints(response: &mut ProduceResponse, image: &Image, version: i16, listener: &str) {
     if !knows_leaders(version) {
         return;
     }
@@ -363,8 +367,9 @@ fn has_transactional_records(request: &ProduceRequest) -> bool {
 
 fn refuse_all(request: ProduceRequest, code: ErrorCode, message: Option<String>) -> ProduceResponse {
     let message = message.map(StrBytes::from_string);
-    let refused =
-        |partition: &PartitionProduceData| failed(partition.index, code).with_error_message(message.clone());
+    let refused = |partition: &PartitionProduceData| {
+        partition_error(partition.index, code).with_error_message(message.clone())
+    };
     let topics = request.topic_data.into_iter().map(|topic| {
         TopicProduceResponse::default()
             .with_name(topic.name)

@@ -41,11 +41,11 @@ impl Handler for PushTelemetry {
             compression: request.compression_type,
             metrics: &request.metrics,
         };
-        let kept = with_client(ctx, |client| {
+        let result = with_client(ctx, |client| {
             self.telemetry.push(request.client_instance_id, client, &push, &configs, ctx.now)
         });
         forget_at_close(ctx, &self.telemetry, request.client_instance_id);
-        let code = kept.err().unwrap_or(ErrorCode::NONE);
+        let code = result.err().unwrap_or(ErrorCode::NONE);
         Reply::Now(PushTelemetryResponse::default().with_error_code(code.0))
     }
 }

@@ -28,7 +28,7 @@ impl StateApi for ReadShareGroupState {
     const FAILURE: &'static str = "Unable to read share group state";
     const RETURNS_BATCHES: bool = true;
 
-    fn question(key: ShareKey, entry: PartitionData) -> Result<Read, ApiError> {
+    fn to_command(key: ShareKey, entry: PartitionData) -> Result<Read, ApiError> {
         Ok(Read {
             key,
             leader_epoch: entry.leader_epoch,

@@ -29,7 +29,7 @@ impl StateApi for ReadShareGroupStateSummary {
     const VERSIONS: RangeInclusive<i16> = 0..=1;
     const FAILURE: &'static str = "Unable to read share group state summary";
 
-    fn question(key: ShareKey, _: PartitionData) -> Result<Summarize, ApiError> {
+    fn to_command(key: ShareKey, _: PartitionData) -> Result<Summarize, ApiError> {
         Ok(Summarize { key })
     }
 

@@ -18,7 +18,7 @@ use crate::{
 pub(crate) struct RemoveRaftVoter(pub(crate) Voters);
 
 impl RemoveRaftVoter {
-    fn change(&self, request: &RemoveRaftVoterRequest) -> Result<VoterChange, ApiError> {
+    fn parse_change(&self, request: &RemoveRaftVoterRequest) -> Result<VoterChange, ApiError> {
         self.0.check_cluster(request.cluster_id.as_ref())?;
         Voters::check_voter_id("Remove", request.voter_id, request.voter_directory_id)?;
         Ok(VoterChange::Remove { id: request.voter_id, directory_id: request.voter_directory_id })
@@ -36,7 +36,7 @@ impl Handler for RemoveRaftVoter {
     }
 
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        self.0.change(self.change(&request)).reply(|changed| {
+        self.0.change(self.parse_change(&request)).reply(|changed| {
             let (code, message) = error_for_client(changed);
             RemoveRaftVoterResponse::default().with_error_code(code).with_error_message(message)
         })

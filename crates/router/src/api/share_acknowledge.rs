@@ -39,24 +39,24 @@ impl ShareAcknowledge {
         ctx: &RequestContext,
         request: &ShareAcknowledgeRequest,
     ) -> Result<Reply<ShareReply<false>>, ErrorCode> {
-        let parts = &self.0;
-        let member = parts.member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
-        parts.deliveries.begin_acknowledge(&member, request.share_session_epoch)?;
-        let applied = parts.apply(
+        let services = &self.0;
+        let member = services.member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
+        services.deliveries.begin_acknowledge(&member, request.share_session_epoch)?;
+        let applied = services.apply(
             &member,
             acknowledgements!(request),
-            &mut ReadAccessCache::new(ctx, parts.image.get()),
+            &mut ReadAccessCache::new(ctx, services.image.get()),
         );
         if request.share_session_epoch == CLOSE {
-            parts.deliveries.close_session(&member);
+            services.deliveries.close_session(&member);
         }
-        let mut reply = ShareReply::new(parts.lock_ms(&member));
-        let image = parts.image.clone();
+        let mut reply = ShareReply::new(services.lock_ms(&member));
+        let image = services.image.clone();
         let listener = ctx.listener.clone();
-        let answer = async move {
+        let response = async move {
             applied.add_to(&mut reply).await;
             reply.with_leaders(&image.get(), &listener)
         };
-        Ok(Reply::later(answer).before_next_request())
+        Ok(Reply::later(response).before_next_request())
     }
 }

@@ -33,7 +33,7 @@ const FEW_ENTRIES: u32 = 2048;
 
 /// Serves ShareFetch.
 pub(crate) struct ShareFetch {
-    pub(crate) parts: ShareServices,
+    pub(crate) services: ShareServices,
     /// `fetch.max.bytes`.
     pub(crate) max_bytes: usize,
 }
@@ -58,11 +58,11 @@ impl Handler for ShareFetch {
             // Kafka.
             Err(code @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
                 let wait = millis(request.max_wait_ms);
-                let answer = async move {
+                let response = async move {
                     sleep(wait).await;
                     ShareReply::refused(code)
                 };
-                Reply::later(answer).holding(0).before_next_request()
+                Reply::later(response).holding(0).before_next_request()
             }
             Err(code) => Reply::Now(ShareReply::refused(code)),
         }
@@ -77,24 +77,25 @@ impl ShareFetch {
         ctx: &RequestContext,
         request: &ShareFetchRequest,
     ) -> Result<Reply<ShareReply<true>>, ErrorCode> {
-        let parts = self.parts.clone();
-        let member = parts.member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
+        let services = self.services.clone();
+        let member = services.member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
         let mode = check(request)?;
         let acknowledgements = acknowledgements!(request);
-        let selection = self.begin(ctx, &member, request, &acknowledgements.keys().copied().collect())?;
-        let holds =
+        let selection =
+            self.update_session(ctx, &member, request, &acknowledgements.keys().copied().collect())?;
+        let retained_bytes =
             (selection.partitions.len() + acknowledgements.len()) * size_of::<[TopicPartitionId; 8]>();
-        let mut reply = ShareReply::new(parts.lock_ms(&member));
-        let mut readable = ReadAccessCache::new(ctx, parts.image.get());
+        let mut reply = ShareReply::new(services.lock_ms(&member));
+        let mut readable = ReadAccessCache::new(ctx, services.image.get());
         let has_acknowledgements = has_acknowledgements(request);
         // Every partition of the request gets an entry in the response, even without acknowledgements.
         let listed = acknowledgements.into_iter().filter(|(id, _)| {
             reply.partition(*id);
             has_acknowledgements
         });
-        let applied = parts.apply(&member, listed.collect(), &mut readable);
+        let applied = services.apply(&member, listed.collect(), &mut readable);
         if request.share_session_epoch == CLOSE {
-            parts.deliveries.close_session(&member);
+            services.deliveries.close_session(&member);
         }
         let mut partitions = if request.is_renew_ack { Vec::new() } else { selection.partitions };
         block_in_place_if(partitions.len() > FEW_ENTRIES as usize, || {
@@ -116,33 +117,33 @@ impl ShareFetch {
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0),
             deadline: Instant::now() + millis(request.max_wait_ms),
         };
-        reply.throttle_time_ms = self.limit(ctx, &mut fetch);
+        reply.throttle_time_ms = self.apply_limits(ctx, &mut fetch);
         let listener = ctx.listener.clone();
         let charge = ctx.charge.clone();
-        let answer = async move {
+        let response = async move {
             applied.add_to(&mut reply).await;
-            let found = if fetch.partitions.is_empty() {
+            let fetched = if fetch.partitions.is_empty() {
                 Ok(Vec::new())
             } else {
-                parts.deliveries.fetch(&fetch).await
+                services.deliveries.fetch(&fetch).await
             };
-            let found = match found {
-                Ok(found) => found,
+            let fetched = match fetched {
+                Ok(fetched) => fetched,
                 Err(code) => return ShareReply::refused(code),
             };
             if let Some(charge) = charge {
                 let bytes =
-                    found.iter().flat_map(|(_, delivered)| &delivered.records).map(FramePart::len).sum();
+                    fetched.iter().flat_map(|(_, delivered)| &delivered.records).map(FramePart::len).sum();
                 reply.throttle_time_ms = reply.throttle_time_ms.max(charge.add_sent(bytes));
             }
-            found.into_iter().for_each(|(id, delivered)| reply.partition(id).delivered = delivered);
-            reply.with_leaders(&parts.image.get(), &listener)
+            fetched.into_iter().for_each(|(id, delivered)| reply.partition(id).delivered = delivered);
+            reply.with_leaders(&services.image.get(), &listener)
         };
-        Ok(Reply::later(answer).holding(holds).before_next_request())
+        Ok(Reply::later(response).holding(retained_bytes).before_next_request())
     }
 
     /// Updates the session, and ties it to the connection.
-    fn begin(
+    fn update_session(
         &self,
         ctx: &RequestContext,
         member: &Member,
@@ -157,7 +158,7 @@ impl ShareFetch {
         });
         let connection = ctx.connection;
         let epoch = request.share_session_epoch;
-        let deliveries = self.parts.deliveries.clone();
+        let deliveries = self.services.deliveries.clone();
         let selection = deliveries.begin_fetch(
             member,
             SessionFetch { connection, epoch, listed, forgotten: &forgotten.collect() },
@@ -180,7 +181,7 @@ impl ShareFetch {
     /// Applies the broker's size limit and the client's quota. A client that exceeds its quota acquires no
     /// records, because records have to be sent once they are acquired. Returns the throttle time in
     /// milliseconds.
-    fn limit(&self, ctx: &RequestContext, fetch: &mut Fetch) -> i32 {
+    fn apply_limits(&self, ctx: &RequestContext, fetch: &mut Fetch) -> i32 {
         let by_quota = ctx.charge.as_ref().map_or(usize::MAX, Charge::fetch_max_bytes);
         fetch.max_bytes = fetch.max_bytes.min(self.max_bytes).min(by_quota);
         fetch.min_bytes = fetch.min_bytes.min(fetch.max_bytes);

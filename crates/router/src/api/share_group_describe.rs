@@ -35,18 +35,18 @@ impl Handler for ShareGroupDescribe {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
-        let rights = authorization_context(ctx);
+        let authorization_ctx = authorization_context(ctx);
         let image = self.0.image.clone();
-        let found = self.0.describe(&rights, &request.group_ids, DescribeShareGroup);
+        let results = self.0.describe(&authorization_ctx, &request.group_ids, DescribeShareGroup);
         let operations_of = request.include_authorized_operations.then(|| ctx.clone());
-        found.map(move |found| {
-            let viewer = GroupDescriber {
-                rights: &rights,
+        results.map(move |results| {
+            let describer = GroupDescriber {
+                authorization_ctx: &authorization_ctx,
                 image: &image.get(),
                 operations_of: operations_of.as_ref(),
             };
-            let groups =
-                LARGE_GROUP_RESPONSES.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());
+            let groups = LARGE_GROUP_RESPONSES
+                .run(|| results.into_iter().map(|one| describer.describe(one)).collect());
             Response::default().with_groups(groups)
         })
     }
@@ -61,29 +61,29 @@ pub(super) fn authorization_context(ctx: &RequestContext) -> RequestContext {
 
 /// Describes groups for one client.
 struct GroupDescriber<'a> {
-    rights: &'a RequestContext,
+    authorization_ctx: &'a RequestContext,
     image: &'a Image,
     /// The client, if it asks for its authorized operations.
     operations_of: Option<&'a RequestContext>,
 }
 
 impl GroupDescriber<'_> {
-    fn describe(&self, found: GroupResult<DescribedShareGroup>) -> DescribedGroup {
-        let (id, group) = found;
+    fn describe(&self, result: GroupResult<DescribedShareGroup>) -> DescribedGroup {
+        let (id, group) = result;
         let described = group.and_then(|group| self.group(&id, &group)).unwrap_or_else(|error| {
             DescribedGroup::default().with_error_code(error.code.0).with_error_message(message(&error))
         });
         described.with_group_id(id)
     }
 
-    fn group(&self, id: &str, found: &DescribedShareGroup) -> Result<DescribedGroup, ApiError> {
-        let members: Vec<Member> = found.members.iter().map(|member| self.member(member)).collect();
+    fn group(&self, id: &str, described: &DescribedShareGroup) -> Result<DescribedGroup, ApiError> {
+        let members: Vec<Member> = described.members.iter().map(|member| self.member(member)).collect();
         let topics = members.iter().flat_map(|member| &member.assignment.topic_partitions);
-        check_described(self.rights, topics.map(|topic| topic.topic_name.as_str()))?;
+        check_described(self.authorization_ctx, topics.map(|topic| topic.topic_name.as_str()))?;
         let mut group = DescribedGroup::default()
-            .with_group_state(wire(found.state.name()))
-            .with_group_epoch(found.epoch)
-            .with_assignment_epoch(found.target_epoch)
+            .with_group_state(wire(described.state.name()))
+            .with_group_epoch(described.epoch)
+            .with_assignment_epoch(described.target_epoch)
             .with_assignor_name(wire(ASSIGNOR))
             .with_members(members);
         if let Some(ctx) = self.operations_of {
@@ -94,7 +94,7 @@ impl GroupDescriber<'_> {
 
     /// Describes a member, without the partitions of deleted topics.
     fn member(&self, member: &MemberView<Share>) -> Member {
-        let MemberView { id, profile, current, .. } = member;
+        let MemberView { id, metadata, current, .. } = member;
         let topics = grouped(current.assigned.keys().map(|tp| (tp.topic, tp.partition))).into_iter();
         let topics = topics.filter_map(|(id, partitions)| {
             let name = TopicName(wire(&self.image.topic_by_id(id)?.name));
@@ -103,11 +103,11 @@ impl GroupDescriber<'_> {
         });
         Member::default()
             .with_member_id(wire(id))
-            .with_rack_id(wire_option(profile.rack_id.as_ref()))
+            .with_rack_id(wire_option(metadata.rack_id.as_ref()))
             .with_member_epoch(current.epoch)
-            .with_client_id(wire(&profile.client_id))
-            .with_client_host(wire(&profile.client_host))
-            .with_subscribed_topic_names(profile.details.iter().map(|name| TopicName(wire(name))).collect())
+            .with_client_id(wire(&metadata.client_id))
+            .with_client_host(wire(&metadata.client_host))
+            .with_subscribed_topic_names(metadata.details.iter().map(|name| TopicName(wire(name))).collect())
             .with_assignment(Assignment::default().with_topic_partitions(topics.collect()))
     }
 }
@@ -130,7 +130,7 @@ mod tests {
         let assigned = [(topic_partition(1, 1), 2), (topic_partition(2, 0), 2)].into();
         let member = MemberView {
             id: "m".into(),
-            profile: Arc::default(),
+            metadata: Arc::default(),
             current: Arc::new(CurrentAssignment::<Share> { assigned, ..CurrentAssignment::default() }),
             target: Arc::default(),
         };
@@ -142,9 +142,13 @@ mod tests {
         };
         let ctx = RequestContext { authorizer, ..context(77, 1) };
         let image = image_with_topics(&["t"], 2);
-        let rights = authorization_context(&ctx);
-        let viewer = GroupDescriber { rights: &rights, image: &image, operations_of: Some(&ctx) };
-        viewer.describe((GroupId(wire("g")), Ok(group)))
+        let authorization_ctx = authorization_context(&ctx);
+        let describer = GroupDescriber {
+            authorization_ctx: &authorization_ctx,
+            image: &image,
+            operations_of: Some(&ctx),
+        };
+        describer.describe((GroupId(wire("g")), Ok(group)))
     }
 
     #[test]

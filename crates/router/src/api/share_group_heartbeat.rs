@@ -46,9 +46,9 @@ impl Handler for ShareGroupHeartbeat {
         if let Err(code) = allowed.and_then(|()| check(ctx, &request)) {
             return Reply::Now(refusal(&code.into()));
         }
-        let answer = ask_as_client(ctx, &self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
+        let reply = ask_as_client(ctx, &self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
         // The coordinator has copies, so the request's frame can be freed.
-        answer.map(|outcome| flatten(outcome).map_or_else(|error| refusal(&error), response)).holding(0)
+        reply.map(|outcome| flatten(outcome).map_or_else(|error| refusal(&error), response)).holding(0)
     }
 }
 
@@ -88,15 +88,15 @@ fn refusal(error: &ApiError) -> Response {
     Response::default().with_error_code(error.code.0).with_error_message(message(error))
 }
 
-fn response(answer: ShareHeartbeatResult) -> Response {
-    let assignment = answer.assignment.map(|current| match current.assigned.len() > MAX_INLINE_ASSIGNMENT {
+fn response(result: ShareHeartbeatResult) -> Response {
+    let assignment = result.assignment.map(|current| match current.assigned.len() > MAX_INLINE_ASSIGNMENT {
         true => LARGE_GROUP_RESPONSES.run(|| assignment(&current)),
         false => assignment(&current),
     });
     Response::default()
-        .with_member_id(Some(wire(&answer.member_id)))
-        .with_member_epoch(answer.member_epoch)
-        .with_heartbeat_interval_ms(answer.heartbeat_interval_ms)
+        .with_member_id(Some(wire(&result.member_id)))
+        .with_member_epoch(result.member_epoch)
+        .with_heartbeat_interval_ms(result.heartbeat_interval_ms)
         .with_assignment(assignment)
 }
 

@@ -46,15 +46,15 @@ impl Handler for StreamsGroupDescribe {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
-        let found = self.0.describe(ctx, &request.group_ids, DescribeStreamsGroup);
-        let viewer = GroupDescriber {
+        let results = self.0.describe(ctx, &request.group_ids, DescribeStreamsGroup);
+        let describer = GroupDescriber {
             ctx: ctx.clone(),
             with_operations: request.include_authorized_operations,
             with_description: request.include_topology_description,
         };
-        found.map(move |found| {
-            let groups =
-                LARGE_GROUP_RESPONSES.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());
+        results.map(move |results| {
+            let groups = LARGE_GROUP_RESPONSES
+                .run(|| results.into_iter().map(|one| describer.describe(one)).collect());
             Response::default().with_groups(groups)
         })
     }
@@ -68,33 +68,34 @@ struct GroupDescriber {
 }
 
 impl GroupDescriber {
-    fn describe(&self, found: GroupResult<DescribedStreamsGroup>) -> DescribedGroup {
-        let (id, group) = found;
+    fn describe(&self, result: GroupResult<DescribedStreamsGroup>) -> DescribedGroup {
+        let (id, group) = result;
         let described = group.and_then(|group| self.group(&id, group)).unwrap_or_else(|error| {
             DescribedGroup::default().with_error_code(error.code.0).with_error_message(message(&error))
         });
         described.with_group_id(id)
     }
 
-    fn group(&self, id: &str, found: DescribedStreamsGroup) -> Result<DescribedGroup, ApiError> {
-        let parts = found.topology.iter().flat_map(|topology| topology.subtopologies.values());
-        if !may_describe(&self.ctx, parts.flat_map(topic_names)) {
+    fn group(&self, id: &str, described: DescribedStreamsGroup) -> Result<DescribedGroup, ApiError> {
+        let subtopologies = described.topology.iter().flat_map(|topology| topology.subtopologies.values());
+        if !may_describe(&self.ctx, subtopologies.flat_map(topic_names)) {
             let text = "The described group uses topics that the client is not authorized to describe.";
             return Err(ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
         }
-        let members = found.group.members.iter().map(|one| member(one, found.task_offsets.get(&one.id)));
+        let members =
+            described.group.members.iter().map(|one| member(one, described.task_offsets.get(&one.id)));
         let mut group = DescribedGroup::default()
-            .with_group_state(wire(found.group.state.name()))
-            .with_group_epoch(found.group.epoch)
-            .with_assignment_epoch(found.group.target_epoch)
-            .with_topology(topology(&found))
+            .with_group_state(wire(described.group.state.name()))
+            .with_group_epoch(described.group.epoch)
+            .with_assignment_epoch(described.group.target_epoch)
+            .with_topology(topology(&described))
             .with_members(members.collect())
             .with_assignor_name(Some(wire(STICKY)));
         if self.with_operations {
             group.authorized_operations = self.ctx.authorized_operations(Resource::group(id));
         }
         if self.with_description {
-            group.topology_description = found.description.and_then(decode_description);
+            group.topology_description = described.description.and_then(decode_description);
             group.topology_description_status =
                 if group.topology_description.is_some() { AVAILABLE } else { NOT_STORED };
         }
@@ -102,20 +103,23 @@ impl GroupDescriber {
     }
 }
 
-fn topic_names(part: &streams::Subtopology) -> impl Iterator<Item = &str> {
-    let internal = part.repartition_source_topics.iter().chain(&part.changelog_topics);
-    let others = part.source_topics.iter().chain(&part.repartition_sink_topics);
+fn topic_names(subtopology: &streams::Subtopology) -> impl Iterator<Item = &str> {
+    let internal = subtopology.repartition_source_topics.iter().chain(&subtopology.changelog_topics);
+    let others = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
     others.chain(internal.map(|topic| &topic.name)).map(|name| &**name)
 }
 
 /// Returns the topology. As in Kafka, it has the derived partition counts only when it is ready.
-fn topology(found: &DescribedStreamsGroup) -> Option<Topology> {
-    let sent = found.topology.as_ref()?;
-    let parts: Vec<Subtopology> = match found.configured.as_ref().filter(|it| it.problem.is_none()) {
-        Some(ready) => ready.subtopologies.iter().map(|(id, part)| subtopology(id, &part.topics)).collect(),
-        None => sent.subtopologies.iter().map(|(id, part)| subtopology(id, part)).collect(),
-    };
-    Some(Topology::default().with_epoch(sent.epoch).with_subtopologies(Some(parts)))
+fn topology(described: &DescribedStreamsGroup) -> Option<Topology> {
+    let sent = described.topology.as_ref()?;
+    let subtopologies: Vec<Subtopology> =
+        match described.configured.as_ref().filter(|it| it.problem.is_none()) {
+            Some(ready) => {
+                ready.subtopologies.iter().map(|(id, part)| subtopology(id, &part.topics)).collect()
+            }
+            None => sent.subtopologies.iter().map(|(id, part)| subtopology(id, part)).collect(),
+        };
+    Some(Topology::default().with_epoch(sent.epoch).with_subtopologies(Some(subtopologies)))
 }
 
 fn subtopology(id: &str, part: &streams::Subtopology) -> Subtopology {
@@ -151,16 +155,16 @@ fn pair(key: &str, value: &str) -> KeyValue {
 }
 
 fn member(member: &MemberView<Streams>, reported: Option<&TaskOffsets>) -> Member {
-    let MemberView { id, profile, current, target } = member;
-    let process = &profile.details;
+    let MemberView { id, metadata, current, target } = member;
+    let process = &metadata.details;
     let endpoint = |it: &streams::Endpoint| Endpoint::default().with_host(wire(&it.host)).with_port(it.port);
     Member::default()
         .with_member_id(wire(id))
         .with_member_epoch(current.epoch)
-        .with_instance_id(wire_option(profile.instance_id.as_ref()))
-        .with_rack_id(wire_option(profile.rack_id.as_ref()))
-        .with_client_id(wire(&profile.client_id))
-        .with_client_host(wire(&profile.client_host))
+        .with_instance_id(wire_option(metadata.instance_id.as_ref()))
+        .with_rack_id(wire_option(metadata.rack_id.as_ref()))
+        .with_client_id(wire(&metadata.client_id))
+        .with_client_host(wire(&metadata.client_host))
         .with_topology_epoch(process.topology_epoch)
         .with_process_id(wire(&process.process_id))
         .with_user_endpoint(process.endpoint.as_ref().map(endpoint))
@@ -241,8 +245,9 @@ mod tests {
     #[test]
     fn shows_partition_counts_only_when_topology_is_ready() {
         let count = |problem| {
-            let parts = topology(&group(problem)).and_then(|it| it.subtopologies).expect("a topology");
-            parts[0].state_changelog_topics[0].partitions
+            let subtopologies =
+                topology(&group(problem)).and_then(|it| it.subtopologies).expect("a topology");
+            subtopologies[0].state_changelog_topics[0].partitions
         };
         let missing = Status { code: StatusCode::MissingInternalTopics, detail: "".into() };
         assert_eq!((count(None), count(Some(missing))), (4, 0));
@@ -252,8 +257,8 @@ mod tests {
     fn hides_group_when_client_may_not_describe_a_topic() {
         let seen = |topic: &str| {
             let ctx = RequestContext { authorizer: allowing(Operation::Describe, topic), ..context(89, 1) };
-            let viewer = GroupDescriber { ctx, with_operations: false, with_description: true };
-            let group = viewer.describe((GroupId(wire("g")), Ok(group(None))));
+            let describer = GroupDescriber { ctx, with_operations: false, with_description: true };
+            let group = describer.describe((GroupId(wire("g")), Ok(group(None))));
             (ErrorCode(group.error_code), group.topology.is_some(), group.topology_description_status)
         };
         assert_eq!(seen("log"), (ErrorCode::NONE, true, NOT_STORED));

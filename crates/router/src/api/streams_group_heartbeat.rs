@@ -76,17 +76,17 @@ struct Responder {
 
 impl Responder {
     /// Starts the creation of missing internal topics, and returns the response.
-    fn respond(&self, answer: &StreamsHeartbeatResult) -> Response {
-        let obstacle = self.topics.create(&self.client, &self.group_id, &answer.missing_topics);
-        let endpoints = answer.endpoints.as_ref().map(|all| endpoints(all, &self.image.get()));
-        response(answer, obstacle.as_deref()).with_partitions_by_user_endpoint(endpoints)
+    fn respond(&self, result: &StreamsHeartbeatResult) -> Response {
+        let obstacle = self.topics.create(&self.client, &self.group_id, &result.missing_topics);
+        let endpoints = result.endpoints.as_ref().map(|all| endpoints(all, &self.image.get()));
+        response(result, obstacle.as_deref()).with_partitions_by_user_endpoint(endpoints)
     }
 }
 
 /// True if the cost of building the response grows with the group or its topology.
-fn may_be_large(answer: &StreamsHeartbeatResult) -> bool {
-    let tasks = answer.member.assignment.as_ref().map_or(0, |current| current.assigned.len());
-    tasks > MAX_INLINE_ASSIGNMENT || answer.endpoints.is_some() || !answer.missing_topics.is_empty()
+fn may_be_large(result: &StreamsHeartbeatResult) -> bool {
+    let tasks = result.member.assignment.as_ref().map_or(0, |current| current.assigned.len());
+    tasks > MAX_INLINE_ASSIGNMENT || result.endpoints.is_some() || !result.missing_topics.is_empty()
 }
 
 fn refusal(error: &ApiError) -> Response {
@@ -95,8 +95,8 @@ fn refusal(error: &ApiError) -> Response {
 
 /// Returns the response without endpoints. `obstacle` is the reason why the internal topics could not be
 /// created.
-fn response(answer: &StreamsHeartbeatResult, obstacle: Option<&str>) -> Response {
-    let status = answer.status.iter().map(|status| {
+fn response(result: &StreamsHeartbeatResult, obstacle: Option<&str>) -> Response {
+    let status = result.status.iter().map(|status| {
         let detail = match (status.code, obstacle) {
             (StatusCode::MissingInternalTopics, Some(obstacle)) => {
                 wire_truncated(&format!("{}; {obstacle}", status.detail))
@@ -106,7 +106,7 @@ fn response(answer: &StreamsHeartbeatResult, obstacle: Option<&str>) -> Response
         Status::default().with_status_code(status.code as i8).with_status_detail(detail)
     });
     let tasks = |role: Role| -> Option<Vec<TaskIds>> {
-        let tasks = tasks_with(role, answer.member.assignment.as_ref()?.assigned.keys()).into_iter();
+        let tasks = tasks_with(role, result.member.assignment.as_ref()?.assigned.keys()).into_iter();
         Some(
             tasks
                 .map(|(id, list)| TaskIds::default().with_subtopology_id(wire(id)).with_partitions(list))
@@ -115,17 +115,17 @@ fn response(answer: &StreamsHeartbeatResult, obstacle: Option<&str>) -> Response
     };
     // As in Kafka 4.4, version 0's separate field for the recovery lag is left at 0.
     Response::default()
-        .with_member_id(wire(&answer.member.member_id))
-        .with_member_epoch(answer.member.member_epoch)
-        .with_heartbeat_interval_ms(answer.member.heartbeat_interval_ms)
-        .with_task_offset_interval_ms(answer.task_offset_interval_ms)
-        .with_acceptable_recovery_lag(answer.acceptable_recovery_lag)
+        .with_member_id(wire(&result.member.member_id))
+        .with_member_epoch(result.member.member_epoch)
+        .with_heartbeat_interval_ms(result.member.heartbeat_interval_ms)
+        .with_task_offset_interval_ms(result.task_offset_interval_ms)
+        .with_acceptable_recovery_lag(result.acceptable_recovery_lag)
         .with_status(Some(status.collect()))
         .with_active_tasks(tasks(Role::Active))
         .with_standby_tasks(tasks(Role::Standby))
         .with_warmup_tasks(tasks(Role::Warmup))
-        .with_topology_description_required(answer.wants_description)
-        .with_endpoint_information_epoch(answer.endpoints_epoch)
+        .with_topology_description_required(result.wants_description)
+        .with_endpoint_information_epoch(result.endpoints_epoch)
 }
 
 fn endpoints(endpoints: &Endpoints, image: &Image) -> Vec<EndpointToPartitions> {

@@ -88,17 +88,17 @@ impl Handler for StreamsGroupTopologyDescriptionUpdate {
 }
 
 /// Decodes a description that the coordinator has stored.
-pub(crate) fn decode_description(mut kept: Bytes) -> Option<Description> {
-    Description::decode(&mut kept, STORED_VERSION).ok()
+pub(crate) fn decode_description(mut stored: Bytes) -> Option<Description> {
+    Description::decode(&mut stored, STORED_VERSION).ok()
 }
 
 /// Checks a description, and encodes it for the coordinator.
 fn encode_description(description: &sent::TopologyDescription) -> Result<Bytes, ApiError> {
-    let mut kept = Description::default();
-    for part in &description.subtopologies {
-        let nodes = part.nodes.iter().map(node).collect::<Result<Vec<Node>, ApiError>>()?;
-        let id = part.subtopology_id.clone();
-        kept.subtopologies.push(Subtopology::default().with_subtopology_id(id).with_nodes(nodes));
+    let mut stored = Description::default();
+    for subtopology in &description.subtopologies {
+        let nodes = subtopology.nodes.iter().map(node).collect::<Result<Vec<Node>, ApiError>>()?;
+        let id = subtopology.subtopology_id.clone();
+        stored.subtopologies.push(Subtopology::default().with_subtopology_id(id).with_nodes(nodes));
     }
     for store in &description.global_stores {
         let source = node(&store.source)?;
@@ -107,23 +107,23 @@ fn encode_description(description: &sent::TopologyDescription) -> Result<Bytes, 
             let text = "Global store must be composed of a source and a processor node.";
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));
         }
-        kept.global_stores.push(GlobalStore::default().with_source(source).with_processor(processor));
+        stored.global_stores.push(GlobalStore::default().with_source(source).with_processor(processor));
     }
     let mut bytes = BytesMut::new();
-    kept.encode(&mut bytes, STORED_VERSION).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
+    stored.encode(&mut bytes, STORED_VERSION).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     Ok(bytes.freeze())
 }
 
 /// Returns the node with only the fields that apply to its type, as Kafka stores it.
 fn node(node: &sent::TopologyDescriptionNode) -> Result<Node, ApiError> {
-    let kept = Node::default()
+    let stored = Node::default()
         .with_name(node.name.clone())
         .with_node_type(node.node_type)
         .with_successors(distinct(&node.successors));
     match node.node_type {
-        SOURCE => Ok(kept.with_source_topics(distinct(&node.source_topics))),
-        PROCESSOR => Ok(kept.with_stores(distinct(&node.stores))),
-        SINK => Ok(kept.with_sink_topic(node.sink_topic.clone())),
+        SOURCE => Ok(stored.with_source_topics(distinct(&node.source_topics))),
+        PROCESSOR => Ok(stored.with_stores(distinct(&node.stores))),
+        SINK => Ok(stored.with_sink_topic(node.sink_topic.clone())),
         other => {
             Err(ApiError::new(ErrorCode::INVALID_REQUEST, format!("Unknown topology node type: {other}")))
         }
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn keeps_only_the_fields_of_each_type_of_node() {
-        let kept = encode_description(&with_store(SOURCE, PROCESSOR)).expect("a valid description");
+        let stored = encode_description(&with_store(SOURCE, PROCESSOR)).expect("a valid description");
         let store = GlobalStore::default()
             .with_source(
                 Node::default().with_node_type(SOURCE).with_source_topics(vec![TopicName(wire("in"))]),
@@ -159,7 +159,7 @@ mod tests {
             .with_processor(
                 Node::default().with_node_type(PROCESSOR).with_stores(vec![wire("b"), wire("a")]),
             );
-        assert_eq!(decode_description(kept), Some(Description::default().with_global_stores(vec![store])));
+        assert_eq!(decode_description(stored), Some(Description::default().with_global_stores(vec![store])));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use ottla_types::ErrorCode;
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::groups::ask,
-    text::{owned, shared, wire_option},
+    text::{copy_bytes, shared, wire_option},
 };
 
 pub(crate) struct SyncGroup {
@@ -51,7 +51,7 @@ impl Handler for SyncGroup {
             protocol_type: request.protocol_type.as_ref().map(shared),
             protocol_name: request.protocol_name.as_ref().map(shared),
             assignments: assignments
-                .map(|given| (shared(&given.member_id), owned(&given.assignment)))
+                .map(|given| (shared(&given.member_id), copy_bytes(&given.assignment)))
                 .collect(),
         };
         // The coordinator has copies, so the request's frame can be freed.

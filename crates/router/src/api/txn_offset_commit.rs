@@ -30,7 +30,7 @@ use super::offset_commit::{fill_in, merge_topics, refused, split_known_partition
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::{
-        groups::{committed, wait_for_commit},
+        groups::{commit_reply, wait_for_commit},
         transactions::{add_or_verify_partitions, producer},
     },
     repeats::merge_repeats,
@@ -89,7 +89,7 @@ impl Handler for TxnOffsetCommit {
         let version = ctx.api_version;
         let refuse = move |topics: &[TxnOffsetCommitRequestTopic], code| {
             let topics: Vec<_> = topics.iter().map(as_offset_commit).collect();
-            to_wire(version, OffsetCommitResponse::default().with_topics(refused(&topics, code)))
+            to_txn_response(version, OffsetCommitResponse::default().with_topics(refused(&topics, code)))
         };
         if let Err(code) = ctx.check(Operation::Write, Resource::transactional_id(&request.transactional_id))
         {
@@ -120,11 +120,11 @@ impl Handler for TxnOffsetCommit {
             split_known_partitions(&self.replicas.image(), has_topic_ids(version), &topics);
         if topics.is_empty() {
             merge_topics(&mut response);
-            return Reply::Now(to_wire(version, response));
+            return Reply::Now(to_txn_response(version, response));
         }
         if request.group_id.is_empty() {
             fill_in(&mut response, Err(ErrorCode::INVALID_GROUP_ID));
-            return Reply::Now(to_wire(version, response));
+            return Reply::Now(to_txn_response(version, response));
         }
         let commit = OffsetCommit {
             group_id: shared(&request.group_id),
@@ -144,17 +144,18 @@ impl Handler for TxnOffsetCommit {
         };
         let respond = move |outcome: Outcome<OffsetCommitResult>| {
             fill_in(&mut response, outcome);
-            to_wire(version, response)
+            to_txn_response(version, response)
         };
         let Some(verification) = self.verify(&request.group_id, &producer) else {
-            return committed(&self.groups, submit(ctx, &producer)).map(respond);
+            return commit_reply(&self.groups, submit(ctx, &producer)).map(respond);
         };
         let groups = self.groups.clone();
         let transactions = self.transactions.clone();
-        let asks = adds_partition(version) || self.replicas.config().transactions.partition_verification;
+        let needs_coordinator =
+            adds_partition(version) || self.replicas.config().transactions.partition_verification;
         let ctx = ctx.clone();
         Reply::later(async move {
-            let verified = if asks {
+            let verified = if needs_coordinator {
                 add_or_verify_partitions(
                     &transactions,
                     producer.clone(),
@@ -211,7 +212,7 @@ fn as_offset_commit(topic: &TxnOffsetCommitRequestTopic) -> OffsetCommitRequestT
 }
 
 /// Converts the response back from the type of OffsetCommit, replacing an error that old clients do not know.
-fn to_wire(version: i16, response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
+fn to_txn_response(version: i16, response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
     let error = |code: i16| match ErrorCode(code) {
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS if !knows_loading(version) => {
             ErrorCode::COORDINATOR_NOT_AVAILABLE

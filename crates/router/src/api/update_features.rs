@@ -17,7 +17,7 @@ use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     Authorization, Handler, Quorum, Reply, RequestContext,
-    controller_request::{ControllerRequest, PendingChange, asker},
+    controller_request::{ControllerRequest, PendingChange, request_sender},
     text::message,
 };
 
@@ -44,20 +44,20 @@ impl Handler for UpdateFeatures {
         let status = self.quorum.status();
         let current = status.borrow().kraft_version;
         let is_active = status.borrow().is_active;
-        let wanted = kraft_version(&request).filter(|wanted| *wanted > current && is_active);
-        let sender = asker(ctx);
-        let answer = match wanted {
-            Some(wanted) => {
+        let target = kraft_version(&request).filter(|target| *target > current && is_active);
+        let sender = request_sender(ctx);
+        let change = match target {
+            Some(target) => {
                 let quorum = self.quorum.clone();
                 let request = request.clone();
-                PendingChange::new(async move { upgrade(&*quorum, sender, request, (current, wanted)).await })
+                PendingChange::new(async move { upgrade(&*quorum, sender, request, (current, target)).await })
             }
             None => {
-                let question = FeatureUpdate { request: request.clone(), kraft_version: current };
-                PendingChange::new(submit(&*self.quorum, WithSender { request: question, sender }))
+                let update = FeatureUpdate { request: request.clone(), kraft_version: current };
+                PendingChange::new(submit(&*self.quorum, WithSender { request: update, sender }))
             }
         };
-        answer.reply_to(request, ctx.api_version)
+        change.reply_to(request, ctx.api_version)
     }
 }
 
@@ -79,7 +79,7 @@ async fn upgrade(
     quorum: &dyn Quorum,
     sender: Arc<RequestSender>,
     request: UpdateFeaturesRequest,
-    (current, wanted): (i16, i16),
+    (current, target): (i16, i16),
 ) -> Result<UpdateFeaturesResponse, ApiError> {
     let validate_only = request.validate_only;
     let trial = request.clone().with_validate_only(true);
@@ -87,12 +87,12 @@ async fn upgrade(
     if validated.error_code != ErrorCode::NONE.0 {
         return Ok(validated);
     }
-    let upgrade = VoterChange::Upgrade { version: wanted, validate_only };
+    let upgrade = VoterChange::Upgrade { version: target, validate_only };
     quorum.change_voters(upgrade).await.map_err(top_level_error)?;
     if validate_only {
         return Ok(validated);
     }
-    submit(quorum, WithSender { request: FeatureUpdate { request, kraft_version: wanted }, sender }).await
+    submit(quorum, WithSender { request: FeatureUpdate { request, kraft_version: target }, sender }).await
 }
 
 /// Returns the top-level error of the response after raft has refused to upgrade `kraft.version`.
@@ -123,10 +123,10 @@ mod tests {
 
     fn node(answers: impl IntoIterator<Item = i16>) -> (UpdateFeatures, Arc<FakeQuorum>) {
         let quorum = FakeQuorum::new(true);
-        let answer = |code| {
+        let change = |code| {
             Ok(CommandResponse::UpdateFeatures(UpdateFeaturesResponse::default().with_error_code(code)))
         };
-        quorum.answers.lock().extend(answers.into_iter().map(answer));
+        quorum.answers.lock().extend(answers.into_iter().map(change));
         (UpdateFeatures::new(quorum.clone()), quorum)
     }
 
@@ -165,8 +165,8 @@ mod tests {
         for (refusal, code) in [(95, 95), (6, ErrorCode::NOT_CONTROLLER.0)] {
             let (node, quorum) = self::node([0]);
             *quorum.refusal.lock() = Some(ApiError::new(ErrorCode(refusal), "why"));
-            let answer = ask(&node, 2, request(1)).await;
-            assert_eq!(answer.error_code, code);
+            let change = ask(&node, 2, request(1)).await;
+            assert_eq!(change.error_code, code);
             assert_eq!(asked(&quorum).len(), 1, "the controller did nothing");
         }
     }

@@ -31,7 +31,7 @@ impl UpdateRaftVoter {
     }
 
     /// Validates the request, and converts it to a change of the voters.
-    fn change(&self, request: &UpdateRaftVoterRequest) -> Result<VoterChange, ApiError> {
+    fn parse_change(&self, request: &UpdateRaftVoterRequest) -> Result<VoterChange, ApiError> {
         self.voters.check_cluster(request.cluster_id.as_ref())?;
         check_leader(&self.voters.quorum.status().borrow(), request.current_leader_epoch)
             .map_err(ApiError::from)?;
@@ -68,9 +68,9 @@ impl Handler for UpdateRaftVoter {
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let leader = self.leader.clone();
         let listener = ctx.listener.clone();
-        self.voters.change(self.change(&request)).reply(move |changed| {
+        self.voters.change(self.parse_change(&request)).reply(move |changed| {
             let (code, _) = error_for_client(changed);
-            let (id, epoch) = leader.now();
+            let (id, epoch) = leader.current();
             let mut current = CurrentLeader::default().with_leader_id(BrokerId(id)).with_leader_epoch(epoch);
             if let Some(endpoint) = leader.endpoint(id, &listener) {
                 current.host = wire(&endpoint.host);

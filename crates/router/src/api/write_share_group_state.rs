@@ -29,7 +29,7 @@ impl StateApi for WriteShareGroupState {
     const VERSIONS: RangeInclusive<i16> = 0..=1;
     const FAILURE: &'static str = "Unable to write share group state";
 
-    fn question(key: ShareKey, entry: PartitionData) -> Result<Write, ApiError> {
+    fn to_command(key: ShareKey, entry: PartitionData) -> Result<Write, ApiError> {
         let write = StateWrite {
             state_epoch: entry.state_epoch,
             leader_epoch: entry.leader_epoch,

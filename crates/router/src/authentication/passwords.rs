@@ -20,7 +20,7 @@ pub struct AcceptedPassword {
     pub lifetime_ms: i64,
     listener: String,
     mechanism: SaslMechanism,
-    basis: CredentialSnapshot,
+    credentials: CredentialSnapshot,
 }
 
 /// The credentials that an authentication was based on. The authentication stays valid only as long as they
@@ -41,43 +41,48 @@ impl Authenticator {
     /// token. May block.
     #[must_use]
     pub fn check_password(&self, listener: &str, name: &str, password: &str) -> Option<AcceptedPassword> {
-        let rules = self.rules(listener);
-        rules.mechanisms.iter().find_map(|own| {
-            let mechanism = own.mechanism;
+        let sasl_config = self.listener_config(listener);
+        sasl_config.mechanisms.iter().find_map(|mechanism_config| {
+            let mechanism = mechanism_config.mechanism;
             // The credentials are read first, so that a change during the exchange invalidates the result.
-            let basis = match (mechanism, name) {
+            let credentials = match (mechanism, name) {
                 (SaslMechanism::OauthBearer, "") => CredentialSnapshot::Token(Secret(password.into())),
                 (SaslMechanism::OauthBearer | SaslMechanism::Gssapi, _) | (_, "") => return None,
-                _ => self.stored(own, name),
+                _ => self.stored_credentials(mechanism_config, name),
             };
-            let (user, lifetime_ms) = self.exchange(&rules, mechanism, name, password)?;
-            Some(AcceptedPassword { user, lifetime_ms, listener: listener.into(), mechanism, basis })
+            let (user, lifetime_ms) = self.exchange(&sasl_config, mechanism, name, password)?;
+            Some(AcceptedPassword { user, lifetime_ms, listener: listener.into(), mechanism, credentials })
         })
     }
 
     /// True if the user's credentials are unchanged, or the token is still valid.
     #[must_use]
     pub fn still_accepts(&self, checked: &AcceptedPassword) -> bool {
-        let rules = self.rules(&checked.listener);
-        rules.mechanism(checked.mechanism.name()).is_some_and(|own| match &checked.basis {
-            CredentialSnapshot::Token(token) => {
-                self.exchange(&rules, checked.mechanism, "", &token.0).is_some_and(|it| it.0 == checked.user)
+        let sasl_config = self.listener_config(&checked.listener);
+        sasl_config.mechanism(checked.mechanism.name()).is_some_and(|mechanism_config| {
+            match &checked.credentials {
+                CredentialSnapshot::Token(token) => self
+                    .exchange(&sasl_config, checked.mechanism, "", &token.0)
+                    .is_some_and(|it| it.0 == checked.user),
+                stored => *stored == self.stored_credentials(mechanism_config, checked.user.name()),
             }
-            stored => *stored == self.stored(own, checked.user.name()),
         })
     }
 
-    fn stored(&self, rules: &SaslMechanismConfig, name: &str) -> CredentialSnapshot {
+    fn stored_credentials(&self, mechanism_config: &SaslMechanismConfig, name: &str) -> CredentialSnapshot {
         let image = self.image.load();
         let of_hash = |hash: Hash| image.security.scram.get(&(name.to_owned(), hash.id()));
         let scram = [Hash::Sha256, Hash::Sha512].into_iter().filter_map(of_hash).map(Credential::from);
-        CredentialSnapshot::Stored { plain: rules.users.get(name).cloned(), scram: scram.collect() }
+        CredentialSnapshot::Stored {
+            plain: mechanism_config.users.get(name).cloned(),
+            scram: scram.collect(),
+        }
     }
 
     /// Runs both sides of a SASL exchange. Returns the user and the session lifetime in milliseconds.
     fn exchange(
         &self,
-        rules: &SaslListener,
+        sasl_config: &SaslListener,
         mechanism: SaslMechanism,
         name: &str,
         password: &str,
@@ -88,14 +93,18 @@ impl Authenticator {
         };
         let mut sasl = Authentication::default();
         // 1 is the version of SaslHandshake.
-        sasl.handshake(rules, mechanism.name(), 1).ok()?;
+        sasl.handshake(sasl_config, mechanism.name(), 1).ok()?;
         loop {
-            let accepted = self.check(&mut sasl, rules, &token).ok()?;
+            let accepted = self.check(&mut sasl, sasl_config, &token).ok()?;
             if sasl.stage() == Stage::Requests {
                 // A token may be accepted just after it has expired. Its remaining lifetime is then 0, which
                 // the caller would interpret as unlimited.
-                let is_over = sasl.is_expired(self.clock.ticks().plus(1));
-                return if is_over { None } else { Some((sasl.principal()?.clone(), accepted.lifetime_ms)) };
+                let is_expired = sasl.is_expired(self.clock.ticks().plus(1));
+                return if is_expired {
+                    None
+                } else {
+                    Some((sasl.principal()?.clone(), accepted.lifetime_ms))
+                };
             }
             token = client.answer(&accepted.token).ok()??;
         }

@@ -44,7 +44,8 @@ fn authenticator() -> Authenticator {
 /// Runs a SASL exchange. Returns the first outcome that is not an immediate response, or `None` on success.
 fn authenticate(authenticator: &Authenticator, credentials: &PasswordCredentials) -> Option<CallOutcome> {
     let mut sasl = Box::<Authentication>::default();
-    sasl.handshake(&authenticator.rules("CLIENTS"), credentials.mechanism.name(), 0).expect("enabled");
+    sasl.handshake(&authenticator.listener_config("CLIENTS"), credentials.mechanism.name(), 0)
+        .expect("enabled");
     let mut session = Session {
         connection: 1,
         listener: "CLIENTS".into(),
@@ -56,7 +57,7 @@ fn authenticate(authenticator: &Authenticator, credentials: &PasswordCredentials
         sasl: Some(sasl),
         cancels_on_disconnect: false,
         quotas: None,
-        refusals: None,
+        wrong_broker_detector: None,
         auth_counts: Default::default(),
     };
     let (mut client, mut token) = Client::with_password(credentials, &[7; 32]);

@@ -28,7 +28,7 @@ pub type CheckFiles = Arc<dyn Fn(&Layers) -> Result<(), String> + Send + Sync>;
 pub(crate) struct BrokerConfigValidator {
     pub(crate) image: Arc<ImageCell>,
     /// The static values from startup: the file, the environment and the arguments.
-    pub(crate) started_with: Arc<Settings>,
+    pub(crate) static_settings: Arc<Settings>,
     pub(crate) node_id: NodeId,
     pub(crate) check_files: CheckFiles,
 }
@@ -40,22 +40,22 @@ impl BrokerConfigValidator {
         if is_malformed(changes.configs.iter().map(|config| (&*config.name, needs_value(config)))) {
             return Ok(());
         }
-        let Some(which) = self.resource(changes.resource_type, &changes.resource_name)? else {
+        let Some(resource) = self.resource(changes.resource_type, &changes.resource_name)? else {
             return Ok(());
         };
         let image = self.image.get();
         let name = changes.resource_name.as_str();
         let current = image.configs.get(&ConfigResource { kind: ResourceType::BROKER, name: name.into() });
-        let mut wanted = outdated::usable_by_broker(Overrides::clone(current), which);
+        let mut new_values = outdated::usable_by_broker(Overrides::clone(current), resource);
         for config in &changes.configs {
             check_operation(config)?;
             let before = current.get(config.name.as_str()).map(|value| &**value);
             match apply_config_operation(Scope::Broker, config, before)? {
-                Some(value) => drop(wanted.insert(config.name.as_str().into(), value.into())),
-                None => drop(wanted.remove(config.name.as_str())),
+                Some(value) => drop(new_values.insert(config.name.as_str().into(), value.into())),
+                None => drop(new_values.remove(config.name.as_str())),
             }
         }
-        self.check(&wanted, which)
+        self.check(&new_values, resource)
     }
 
     /// Checks the complete new values of a broker resource.
@@ -63,23 +63,27 @@ impl BrokerConfigValidator {
         if is_malformed(values.configs.iter().map(|config| (&*config.name, config.value.is_none()))) {
             return Ok(());
         }
-        let Some(which) = self.resource(values.resource_type, &values.resource_name)? else { return Ok(()) };
+        let Some(resource) = self.resource(values.resource_type, &values.resource_name)? else {
+            return Ok(());
+        };
         let value = |value: &Option<ottla_codec::StrBytes>| value.as_deref().unwrap_or_default().into();
-        let wanted = values.configs.iter().map(|config| (config.name.as_str().into(), value(&config.value)));
-        self.check(&wanted.collect(), which)
+        let new_values =
+            values.configs.iter().map(|config| (config.name.as_str().into(), value(&config.value)));
+        self.check(&new_values.collect(), resource)
     }
 
-    /// Checks that this broker could apply `wanted` as the complete dynamic values of a resource, including
-    /// the files that they refer to.
-    fn check(&self, wanted: &Overrides, which: BrokerResource) -> Result<(), ApiError> {
+    /// Checks that this broker could apply `new_values` as the complete dynamic values of a resource,
+    /// including the files that they refer to.
+    fn check(&self, new_values: &Overrides, resource: BrokerResource) -> Result<(), ApiError> {
         let image = self.image.get();
         let cluster = image.configs.broker_default();
         let own = image.configs.broker(self.node_id);
-        let now = Layers::new(self.started_with.clone(), Overrides::clone(cluster), Overrides::clone(own));
-        validate_broker_change(&now, wanted, which).map_err(invalid)?;
-        let next = match which {
-            BrokerResource::One => Layers::new(now.static_config, now.cluster, wanted.clone()),
-            BrokerResource::Default => Layers::new(now.static_config, wanted.clone(), now.broker),
+        let current =
+            Layers::new(self.static_settings.clone(), Overrides::clone(cluster), Overrides::clone(own));
+        validate_broker_change(&current, new_values, resource).map_err(invalid)?;
+        let next = match resource {
+            BrokerResource::One => Layers::new(current.static_config, current.cluster, new_values.clone()),
+            BrokerResource::Default => Layers::new(current.static_config, new_values.clone(), current.broker),
         };
         (self.check_files)(&next).map_err(invalid)
     }
@@ -104,30 +108,30 @@ impl BrokerConfigValidator {
 /// them all, because a node id has several spellings (`1`, `01`).
 pub(crate) struct LocalResourceCounts {
     node_id: NodeId,
-    times: [usize; 3],
+    counts: [usize; 3],
 }
 
 impl LocalResourceCounts {
     /// Counts the resources of a request, each given by type and name.
     pub(crate) fn count<'a>(node_id: NodeId, resources: impl Iterator<Item = (i8, &'a str)>) -> Self {
-        let mut own = Self { node_id, times: [0; 3] };
+        let mut counts = Self { node_id, counts: [0; 3] };
         for (kind, name) in resources {
-            if let Some(place) = own.place(kind, name) {
-                own.times[place] += 1;
+            if let Some(index) = counts.counter_index(kind, name) {
+                counts.counts[index] += 1;
             }
         }
-        own
+        counts
     }
 
     /// Rejects one of these resources if the request lists it more than once. As in Kafka, this is the first
     /// check.
     pub(crate) fn check_once(&self, kind: i8, name: &str) -> Result<(), ApiError> {
-        let is_repeated = self.place(kind, name).is_some_and(|place| self.times[place] > 1);
+        let is_repeated = self.counter_index(kind, name).is_some_and(|index| self.counts[index] > 1);
         if is_repeated { Err(duplicate_resource_error()) } else { Ok(()) }
     }
 
     /// Returns the index of a resource's counter, or `None` if the resource is not counted.
-    fn place(&self, kind: i8, name: &str) -> Option<usize> {
+    fn counter_index(&self, kind: i8, name: &str) -> Option<usize> {
         let is_own = name.parse::<NodeId>() == Ok(self.node_id);
         match ResourceType(kind) {
             ResourceType::BROKER if name.is_empty() => Some(0),

@@ -66,11 +66,11 @@ impl Loggers {
     /// Changes levels. If one change is refused, nothing changes.
     pub(crate) fn alter(&self, changes: &[AlterableConfig], validate_only: bool) -> Result<(), ApiError> {
         let mut levels = self.0.levels.lock();
-        let wanted = changes
+        let new_levels = changes
             .iter()
             .map(|change| parse_level_change(&levels, change))
             .collect::<Result<Vec<_>, _>>()?;
-        let set = wanted.iter().filter(|(_, level)| level.is_some());
+        let set = new_levels.iter().filter(|(_, level)| level.is_some());
         if !levels.can_set_all(set.map(|(logger, _)| *logger)) {
             let message = "Too many loggers have their own level. Delete some of them first";
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
@@ -78,7 +78,7 @@ impl Loggers {
         if validate_only {
             return Ok(());
         }
-        for (logger, level) in wanted {
+        for (logger, level) in new_levels {
             levels.set(logger, level);
             match level {
                 Some(level) => warn!("Updated the log level of {logger} to {}", level.name()),

@@ -25,11 +25,11 @@ const CREATION_WAIT: Duration = Duration::from_secs(5);
 impl ControllerForwarder {
     /// Registers a callback that creates `__share_group_state` when the client of the share coordinators
     /// needs it.
-    pub fn create_topic_for(self: &Arc<Self>, store: &ShareStateClient) {
+    pub fn create_topic_for(self: &Arc<Self>, state_client: &ShareStateClient) {
         // A strong reference would be a cycle, because this node's controller passes its images to that
         // client.
         let controllers = Arc::downgrade(self);
-        store.create_topic_with(move || {
+        state_client.create_topic_with(move || {
             let controllers = controllers.upgrade();
             async move {
                 if let Some(controllers) = controllers {
@@ -64,7 +64,7 @@ impl ControllerForwarder {
         let timeout_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(timeout_ms);
         match timeout(wait, self.send_for(client, request)).await {
-            Ok(Ok(response)) => self.refused(&response),
+            Ok(Ok(response)) => self.collect_failures(&response),
             // The client retries after this error.
             Ok(Err(_)) | Err(_) => {
                 names.into_iter().map(|name| (name, ErrorCode::LEADER_NOT_AVAILABLE)).collect()
@@ -109,7 +109,7 @@ impl ControllerForwarder {
     }
 
     /// Logs the topics that were not created, and returns them with the error for the client.
-    fn refused(&self, response: &CreateTopicsResponse) -> HashMap<Arc<str>, ErrorCode> {
+    fn collect_failures(&self, response: &CreateTopicsResponse) -> HashMap<Arc<str>, ErrorCode> {
         let mut refused = HashMap::new();
         for topic in &response.topics {
             let code = ErrorCode(topic.error_code);

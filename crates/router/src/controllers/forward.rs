@@ -94,9 +94,9 @@ where
         ctx: &RequestContext,
         request: R,
     ) -> impl Future<Output = Result<R::Response, ApiError>> + Send + use<H, R> {
-        let typed = TypedRequest { here: self.local_handler.clone(), request };
-        let answer = self.controllers.forward(ctx.clone(), Box::new(typed));
-        answer.map(|answer| answer.map(restore_type).map_err(ApiError::from))
+        let typed = TypedRequest { local_handler: self.local_handler.clone(), request };
+        let result = self.controllers.forward(ctx.clone(), Box::new(typed));
+        result.map(|result| result.map(restore_type).map_err(ApiError::from))
     }
 }
 
@@ -111,9 +111,10 @@ impl ControllerForwarder {
     where
         R: CommandRequest<Response: IntoFrame>,
     {
-        let here = self.active.access().quorum.clone().map(|quorum| Arc::new(OnController::<R>::new(quorum)));
+        let local_handler =
+            self.active.access().quorum.clone().map(|quorum| Arc::new(OnController::<R>::new(quorum)));
         let ctx = RequestContext { api_key: R::KEY, api_version: *R::SUPPORTED.end(), ..client.clone() };
-        self.forward(ctx, Box::new(TypedRequest { here, request })).map_ok(restore_type)
+        self.forward(ctx, Box::new(TypedRequest { local_handler, request })).map_ok(restore_type)
     }
 
     fn forward(
@@ -145,7 +146,7 @@ trait AnyRequest: Send + Sync {
     fn changes_metadata(&self) -> bool;
 
     /// Returns `None` if this node is not a controller.
-    fn serve_here(&self, ctx: &RequestContext) -> Option<Reply<ForwardResult>>;
+    fn serve_locally(&self, ctx: &RequestContext) -> Option<Reply<ForwardResult>>;
 
     fn to_envelope(&self, ctx: &RequestContext) -> Result<EnvelopeRequest, EncodeError>;
 
@@ -154,7 +155,7 @@ trait AnyRequest: Send + Sync {
 
 /// A request, and the handler that serves it while this node is the active controller.
 struct TypedRequest<H: Handler> {
-    here: Option<Arc<H>>,
+    local_handler: Option<Arc<H>>,
     request: H::Request,
 }
 
@@ -168,8 +169,8 @@ where
         R::CHANGES_METADATA
     }
 
-    fn serve_here(&self, ctx: &RequestContext) -> Option<Reply<ForwardResult>> {
-        Some(serve(self.here.as_deref()?, ctx, self.request.clone()).map(active::<R>))
+    fn serve_locally(&self, ctx: &RequestContext) -> Option<Reply<ForwardResult>> {
+        Some(serve(self.local_handler.as_deref()?, ctx, self.request.clone()).map(reject_not_controller::<R>))
     }
 
     fn to_envelope(&self, ctx: &RequestContext) -> Result<EnvelopeRequest, EncodeError> {
@@ -177,7 +178,7 @@ where
     }
 
     fn decode_response(&self, version: i16, body: Bytes) -> Result<ForwardResult, DecodeError> {
-        open::<R>(version, body).map(active::<R>)
+        decode_inner_response::<R>(version, body).map(reject_not_controller::<R>)
     }
 }
 
@@ -202,7 +203,7 @@ impl ActiveControllerCall for ForwardedRequest {
     }
 
     fn submit_local(&self, _: &dyn Quorum) -> BoxFuture<'static, ForwardResult> {
-        match self.request.serve_here(&self.ctx) {
+        match self.request.serve_locally(&self.ctx) {
             Some(Reply::Now(answer)) => ready(answer).boxed(),
             Some(Reply::Later { answer, .. }) => answer,
             Some(Reply::None | Reply::NoneLater(_) | Reply::Close(_)) => {
@@ -222,10 +223,10 @@ impl ActiveControllerCall for ForwardedRequest {
             // Every attempt would make the controller close the connection that all clients share.
             return Ok(Err(ErrorCode::MESSAGE_TOO_LARGE));
         }
-        let (_, answer) = peer.request::<EnvelopeRequest>(0..=0, |_| envelope).await?;
-        match ErrorCode(answer.error_code) {
+        let (_, response) = peer.request::<EnvelopeRequest>(0..=0, |_| envelope).await?;
+        match ErrorCode(response.error_code) {
             ErrorCode::NONE => {
-                let body = answer.response_data.unwrap_or_default();
+                let body = response.response_data.unwrap_or_default();
                 Ok(self.request.decode_response(self.ctx.api_version, body)?)
             }
             ErrorCode::NOT_CONTROLLER => Ok(Err(ErrorCode::NOT_CONTROLLER)),
@@ -240,7 +241,7 @@ impl ActiveControllerCall for ForwardedRequest {
 }
 
 /// Returns the response, or NOT_CONTROLLER if its sender was not the active controller.
-fn active<R: ControllerRequest>(response: R::Response) -> ForwardResult {
+fn reject_not_controller<R: ControllerRequest>(response: R::Response) -> ForwardResult {
     if has_not_controller(&response) { Err(ErrorCode::NOT_CONTROLLER) } else { Ok(erase(response)) }
 }
 
@@ -265,11 +266,11 @@ fn envelope_around(ctx: &RequestContext, mut frame: Bytes) -> EnvelopeRequest {
 }
 
 /// Takes the inner response out of an Envelope response.
-fn open<R: Request>(version: i16, mut answer: Bytes) -> Result<R::Response, DecodeError> {
-    if header::parse_response(R::KEY, version, &mut answer)? != CORRELATION_ID {
+fn decode_inner_response<R: Request>(version: i16, mut body: Bytes) -> Result<R::Response, DecodeError> {
+    if header::parse_response(R::KEY, version, &mut body)? != CORRELATION_ID {
         return Err(DecodeError::Head("it answers another request"));
     }
-    decode_response(R::KEY, version, &mut answer)
+    decode_response(R::KEY, version, &mut body)
 }
 
 #[cfg(test)]
@@ -302,7 +303,7 @@ mod tests {
     fn decodes_the_answer_in_the_clients_version() {
         let response = CreateTopicsResponse::default().with_throttle_time_ms(3);
         let frame = encode_response(19, 5, CORRELATION_ID, &response).expect("it encodes");
-        let open = |from| open::<CreateTopicsRequest>(5, frame.slice(from..));
+        let open = |from| decode_inner_response::<CreateTopicsRequest>(5, frame.slice(from..));
         assert_eq!(open(PREFIX).expect("it decodes"), response);
         assert!(open(PREFIX + 1).is_err());
     }

@@ -63,22 +63,22 @@ impl StreamsTopics {
         let is_started = attempts.start(group_id, Instant::now());
         drop(attempts);
         if is_started {
-            self.attempt(client, group_id.clone(), missing);
+            self.spawn_attempt(client, group_id.clone(), missing);
         }
         report
     }
 
     /// Sends CreateTopics in the background, and records the outcome for the group's later heartbeats.
-    fn attempt(self: &Arc<Self>, client: &RequestContext, group_id: Arc<str>, topics: &[TopicInfo]) {
+    fn spawn_attempt(self: &Arc<Self>, client: &RequestContext, group_id: Arc<str>, topics: &[TopicInfo]) {
         let request = CreateTopicsRequest::default()
             .with_topics(topics.iter().map(creatable).collect())
             .with_timeout_ms(TIMEOUT_MS.into());
-        let answer = self.controllers.send_for(client, request);
+        let result = self.controllers.send_for(client, request);
         let names: Vec<Arc<str>> = topics.iter().map(|topic| topic.name.clone()).collect();
         let this = self.clone();
         spawn_job(async move {
-            let answer = timeout(Duration::from_millis(TIMEOUT_MS.into()), answer).await;
-            let failed = failed(&names, answer.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT)));
+            let result = timeout(Duration::from_millis(TIMEOUT_MS.into()), result).await;
+            let failed = failed_topics(&names, result.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT)));
             if let Some((name, reason)) = failed.first() {
                 warn_once!(this.controllers.warnings, "Auto topic creation of {name} failed: {reason}");
             }
@@ -114,8 +114,11 @@ fn creatable(topic: &TopicInfo) -> CreatableTopic {
 }
 
 /// Returns the topics that an attempt has not created, each with the reason.
-fn failed(names: &[Arc<str>], answer: Result<CreateTopicsResponse, ErrorCode>) -> Vec<(Arc<str>, String)> {
-    let topics = match answer {
+fn failed_topics(
+    names: &[Arc<str>],
+    result: Result<CreateTopicsResponse, ErrorCode>,
+) -> Vec<(Arc<str>, String)> {
+    let topics = match result {
         Ok(response) => response.topics,
         Err(code) => return names.iter().map(|name| (name.clone(), code.name().to_owned())).collect(),
     };
@@ -247,7 +250,7 @@ mod tests {
     #[test]
     fn names_few_failures_when_many_topics_fail() {
         let names: Vec<Arc<str>> = topics(1000).into_iter().map(|topic| topic.name).collect();
-        let text = |count: usize| report(&failed(&names[..count], Err(ErrorCode::NOT_CONTROLLER)));
+        let text = |count: usize| report(&failed_topics(&names[..count], Err(ErrorCode::NOT_CONTROLLER)));
         assert_eq!(text(0), None);
         assert_eq!(text(1).as_deref(), Some("Creation failed: t0 (NOT_CONTROLLER)."));
         assert!(text(1000).expect("a report").ends_with("t2 (NOT_CONTROLLER) and 997 more."));
@@ -263,7 +266,10 @@ mod tests {
         };
         let codes = [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS, ErrorCode::INVALID_CONFIG];
         let response = CreateTopicsResponse::default().with_topics(codes.map(result).to_vec());
-        assert_eq!(failed(&[], Ok(response)), [(Arc::<str>::from("INVALID_CONFIG"), "Why".to_owned())]);
+        assert_eq!(
+            failed_topics(&[], Ok(response)),
+            [(Arc::<str>::from("INVALID_CONFIG"), "Why".to_owned())]
+        );
     }
 
     #[test]

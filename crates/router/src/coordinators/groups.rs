@@ -14,9 +14,9 @@ use crate::{Reply, RequestContext, coordinators::pending::all};
 pub(crate) fn ask<Q: CoreRequest<Groups>>(
     coordinators: &Coordinators,
     group_id: &str,
-    question: Q,
+    request: Q,
 ) -> Reply<Outcome<Q::Output>> {
-    Reply::from(coordinators.submit(group_id, question))
+    Reply::from(coordinators.submit(group_id, request))
 }
 
 /// Like [`ask`], for a request that may create a group or a member, and therefore identifies its client.
@@ -24,13 +24,13 @@ pub(crate) fn ask_as_client<Q: CoreRequest<Groups>>(
     ctx: &RequestContext,
     coordinators: &Coordinators,
     group_id: &str,
-    question: Q,
+    request: Q,
 ) -> Reply<Outcome<Q::Output>> {
-    Reply::from(coordinators.submit_for(Some(&ctx.creator()), group_id, question))
+    Reply::from(coordinators.submit_for(Some(&ctx.creator()), group_id, request))
 }
 
 /// Returns the outcome of an offset commit. A group's first commit for a topic also waits for the backup.
-pub(crate) fn committed(
+pub(crate) fn commit_reply(
     coordinators: &Arc<Coordinators>,
     pending: PendingResponse<OffsetCommitResult>,
 ) -> Reply<Outcome<OffsetCommitResult>> {
@@ -43,7 +43,7 @@ pub(crate) fn committed(
     }
 }
 
-/// The async form of [`committed`].
+/// The async form of [`commit_reply`].
 pub(crate) async fn wait_for_commit(
     coordinators: Arc<Coordinators>,
     pending: PendingResponse<OffsetCommitResult>,
@@ -58,7 +58,7 @@ pub(crate) async fn wait_for_commit(
 /// Submits each request to the coordinator of its group. The results are in the order of the requests.
 pub(crate) fn ask_all<Q: CoreRequest<Groups>>(
     coordinators: &Coordinators,
-    questions: impl Iterator<Item = (Arc<str>, Q)>,
+    requests: impl Iterator<Item = (Arc<str>, Q)>,
 ) -> Reply<Vec<Outcome<Q::Output>>> {
-    all(questions.map(|(group_id, question)| coordinators.submit(&group_id, question)).collect())
+    all(requests.map(|(group_id, request)| coordinators.submit(&group_id, request)).collect())
 }

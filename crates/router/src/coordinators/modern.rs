@@ -90,18 +90,19 @@ impl ModernGroups {
         &self,
         ctx: &RequestContext,
         ids: &[GroupId],
-        question: fn(Arc<str>) -> Q,
+        make_request: fn(Arc<str>) -> Q,
     ) -> Reply<Vec<GroupResult<T>>>
     where
         Q: CoreRequest<Groups, Output = Result<T, ApiError>> + 'static,
         T: Send + 'static,
     {
-        let (mut found, asked) = partition_group_ids::<T>(ids, |id| self.check(ctx, Operation::Describe, id));
-        let questions = asked.iter().map(|id| shared(id)).map(|id| (id.clone(), question(id)));
-        let outcomes = ask_all(&self.coordinators, questions);
+        let (mut results, accepted) =
+            partition_group_ids::<T>(ids, |id| self.check(ctx, Operation::Describe, id));
+        let requests = accepted.iter().map(|id| shared(id)).map(|id| (id.clone(), make_request(id)));
+        let outcomes = ask_all(&self.coordinators, requests);
         outcomes.map(move |outcomes| {
-            found.extend(asked.into_iter().zip(outcomes.into_iter().map(flatten)));
-            found
+            results.extend(accepted.into_iter().zip(outcomes.into_iter().map(flatten)));
+            results
         })
     }
 }
@@ -129,20 +130,20 @@ fn partition_group_ids<T>(
     check: impl Fn(&str) -> Result<(), ErrorCode>,
 ) -> (Vec<GroupResult<T>>, Vec<GroupId>) {
     let mut refused = Vec::new();
-    let mut asked = Vec::new();
+    let mut accepted = Vec::new();
     let mut seen = HashSet::new();
     let mut has_empty_id = false;
     for id in ids.iter().filter(|id| seen.insert(id.as_str())) {
         match check(id.as_str()) {
             Err(code) => refused.push((id.clone(), Err(ApiError::from(code)))),
             Ok(()) if id.as_str().is_empty() => has_empty_id = true,
-            Ok(()) => asked.push(id.clone()),
+            Ok(()) => accepted.push(id.clone()),
         }
     }
     if has_empty_id {
         refused.push((GroupId::default(), Err(ErrorCode::INVALID_GROUP_ID.into())));
     }
-    (refused, asked)
+    (refused, accepted)
 }
 
 /// Copies the fields that both heartbeat requests have. It is a macro, because their types share no trait.
@@ -218,11 +219,11 @@ mod tests {
     fn lists_each_group_once_when_ids_repeat() {
         let ids = ["b", "", "secret", "a", "b", "secret", ""].map(|id| GroupId(wire(id)));
         let denied = ErrorCode::GROUP_AUTHORIZATION_FAILED;
-        let (refused, asked) =
+        let (refused, accepted) =
             partition_group_ids::<()>(&ids, |id| if id == "secret" { Err(denied) } else { Ok(()) });
         let refusal =
             |id: &str, code: ErrorCode| -> GroupResult<()> { (GroupId(wire(id)), Err(code.into())) };
         assert_eq!(refused, [refusal("secret", denied), refusal("", ErrorCode::INVALID_GROUP_ID)]);
-        assert_eq!(asked, [GroupId(wire("b")), GroupId(wire("a"))]);
+        assert_eq!(accepted, [GroupId(wire("b")), GroupId(wire("a"))]);
     }
 }

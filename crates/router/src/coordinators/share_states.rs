@@ -108,7 +108,7 @@ pub(crate) trait StateApi: StateMessages {
     const RETURNS_BATCHES: bool = false;
 
     /// Converts one partition of the request into a command for the coordinator.
-    fn question(key: ShareKey, entry: Self::Entry) -> Result<Self::Command, ApiError>;
+    fn to_command(key: ShareKey, entry: Self::Entry) -> Result<Self::Command, ApiError>;
 
     /// Converts a successful result into a partition of the response.
     fn success(_value: <Self::Command as ShareStateRequest>::Value) -> Self::Result {
@@ -161,14 +161,14 @@ impl<A: StateApi> Handler for OnShareCoordinator<A> {
         }
         let group = shared(&group);
         let submit = |(partition, entry): (TopicPartitionId, A::Entry)| {
-            let answer = match A::question(ShareKey { group: group.clone(), partition }, entry) {
-                Ok(question) => self.shards.ask(question),
+            let pending_result = match A::to_command(ShareKey { group: group.clone(), partition }, entry) {
+                Ok(command) => self.shards.ask(command),
                 Err(error) => PendingResponse::Now(Ok(Err(error))),
             };
-            (partition, answer)
+            (partition, pending_result)
         };
-        let (ids, answers): (Vec<_>, Vec<_>) = partitions.into_iter().map(submit).unzip();
-        pending::all(answers)
+        let (ids, all_results): (Vec<_>, Vec<_>) = partitions.into_iter().map(submit).unzip();
+        pending::all(all_results)
             .map(move |outcomes| response::<A>(ids.into_iter().zip(outcomes.into_iter().map(explained::<A>))))
     }
 }
@@ -186,12 +186,12 @@ fn explained<A: StateApi>(outcome: Outcome<PartitionOutcome<A>>) -> PartitionOut
 
 /// Returns a response with one result per partition. If a partition has several results, an error wins.
 fn response<A: StateApi>(
-    answers: impl Iterator<Item = (TopicPartitionId, PartitionOutcome<A>)>,
+    all_results: impl Iterator<Item = (TopicPartitionId, PartitionOutcome<A>)>,
 ) -> A::Response {
     let mut topics: BTreeMap<TopicId, BTreeMap<i32, A::Result>> = BTreeMap::new();
-    for (TopicPartitionId { topic, partition }, answer) in answers {
+    for (TopicPartitionId { topic, partition }, outcome) in all_results {
         let results = topics.entry(topic).or_default();
-        match answer {
+        match outcome {
             Ok(value) => {
                 results.entry(partition).or_insert_with(|| A::success(value));
             }

@@ -27,16 +27,16 @@ pub(crate) fn producer(
 pub(crate) async fn add_or_verify_partitions(
     coordinators: &Coordinators<Transactions>,
     producer: Producer,
-    new: Vec<Verification>,
+    verifications: Vec<Verification>,
     adds: bool,
 ) -> Vec<Result<Verification, ErrorCode>> {
-    let partitions = new.iter().map(|verification| verification.partition().clone()).collect();
+    let partitions = verifications.iter().map(|verification| verification.partition().clone()).collect();
     let errors = coordinators.add_or_verify_partitions(producer, partitions, adds).await;
-    let result = |(verification, answer): (Verification, ErrorCode)| match verification.result(answer) {
+    let result = |(verification, code): (Verification, ErrorCode)| match verification.result(code) {
         ErrorCode::NONE => Ok(verification),
         error => Err(error),
     };
-    new.into_iter().zip(errors).map(result).collect()
+    verifications.into_iter().zip(errors).map(result).collect()
 }
 
 /// Returns the error for a client. Older clients do not know PRODUCER_FENCED (KIP-588).

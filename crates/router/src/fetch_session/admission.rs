@@ -21,12 +21,12 @@ const WARNING_MS: i64 = 60_000;
 pub(super) struct Admission {
     /// State of the generator for session ids.
     seed: u64,
-    warned: Option<Millis>,
+    last_warning: Option<Millis>,
 }
 
 impl Admission {
     pub(super) fn new(seed: u64) -> Self {
-        Self { seed, warned: None }
+        Self { seed, last_warning: None }
     }
 
     /// Returns a random number that is not negative (splitmix64).
@@ -39,10 +39,10 @@ impl Admission {
     }
 
     /// True at most once per [`WARNING_MS`]. Records the time when it returns true.
-    fn is_warning_due(&mut self, now: Millis) -> bool {
-        let is_due = self.warned.is_none_or(|warned| now.since(warned) >= WARNING_MS);
+    fn should_warn(&mut self, now: Millis) -> bool {
+        let is_due = self.last_warning.is_none_or(|warned| now.since(warned) >= WARNING_MS);
         if is_due {
-            self.warned = Some(now);
+            self.last_warning = Some(now);
         }
         is_due
     }
@@ -54,32 +54,32 @@ impl FetchSessions {
     pub(crate) fn create(
         &self,
         request: &SessionRequest,
-        wanted: &[PartitionRequest],
+        requested: &[PartitionRequest],
         results: impl Iterator<Item = ReadSummary>,
         image: &Image,
     ) -> i32 {
-        let Some(entry) = self.admit(request, wanted) else { return 0 };
+        let Some(entry) = self.admit(request, requested) else { return 0 };
         let mut locked = entry.lock();
         let Some(session) = locked.as_mut() else { return 0 };
-        session.fill(wanted, results, image);
-        self.count(&entry, session.size(), session.bytes());
+        session.fill(requested, results, image);
+        self.record_size(&entry, session.size(), session.bytes());
         entry.id
     }
 
     /// Adds an empty session, and reserves the memory for these partitions.
-    fn admit(&self, request: &SessionRequest, wanted: &[PartitionRequest]) -> Option<Arc<SessionEntry>> {
-        let bytes = wanted.iter().map(|one| one.key.bytes()).sum();
+    fn admit(&self, request: &SessionRequest, requested: &[PartitionRequest]) -> Option<Arc<SessionEntry>> {
+        let bytes = requested.iter().map(|one| one.key.bytes()).sum();
         let mut admission = lock(&self.admission);
         if !self.free_memory(request, bytes) {
-            let is_due = admission.is_warning_due(request.now);
+            let is_due = admission.should_warn(request.now);
             drop(admission);
             if is_due {
-                self.warn(request, wanted.len(), bytes);
+                self.warn(request, requested.len(), bytes);
             }
             return None;
         }
         let is_full = self.table.read().len() >= self.limits.slots;
-        if is_full && !self.free_slot(request, wanted.len()) {
+        if is_full && !self.free_slot(request, requested.len()) {
             return None;
         }
         let mut ids = std::iter::repeat_with(|| admission.random());
@@ -94,7 +94,7 @@ impl FetchSessions {
     }
 
     fn warn(&self, request: &SessionRequest, partitions: usize, bytes: usize) {
-        let SessionRequest { client_id, client, .. } = request;
+        let SessionRequest { client_id, owner, .. } = request;
         let remedy = if bytes > MAX_SESSION_BYTES {
             ""
         } else {
@@ -104,8 +104,8 @@ impl FetchSessions {
             "Client {client_id:?} of {} at {} gets no fetch session, because its {partitions} partitions need {bytes} \
              bytes. Sessions use {} of {} bytes. The client has to list all partitions in each request. \
              Assign it fewer partitions{remedy}",
-            client.principal,
-            client.host,
+            owner.principal,
+            owner.host,
             self.bytes(),
             self.limits.bytes,
         );

@@ -44,7 +44,7 @@ fn partitions(name: usize, numbers: Range<i32>) -> Vec<PartitionRequest> {
 
 /// Creates a session of ann. Returns its id, or 0.
 fn create(sessions: &FetchSessions, wanted: &[PartitionRequest], follower: bool, now: i64) -> i32 {
-    let request = SessionRequest { client: client("ann", 1), ..tests::request(0, 0, follower, Millis(now)) };
+    let request = SessionRequest { owner: client("ann", 1), ..tests::request(0, 0, follower, Millis(now)) };
     sessions.create(&request, wanted, std::iter::repeat(NOTHING), &Image::default())
 }
 
@@ -54,7 +54,7 @@ fn fetch(
     (id, epoch): (i32, i32),
     wanted: Vec<PartitionRequest>,
 ) -> Result<(), ErrorCode> {
-    let request = SessionRequest { client: client.clone(), ..tests::request(id, epoch, false, Millis(0)) };
+    let request = SessionRequest { owner: client.clone(), ..tests::request(id, epoch, false, Millis(0)) };
     sessions.begin(&request, wanted, &[], &Image::default()).map(drop)
 }
 

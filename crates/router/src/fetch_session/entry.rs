@@ -34,7 +34,7 @@ impl SessionEntry {
     pub(super) fn new(id: i32, request: &SessionRequest) -> Self {
         Self {
             id,
-            owner: request.client.clone(),
+            owner: request.owner.clone(),
             follower: request.follower,
             created: request.now,
             last_used: AtomicI64::new(request.now.0),
@@ -53,7 +53,7 @@ impl SessionEntry {
         Millis(self.last_used.load(Ordering::Relaxed))
     }
 
-    pub(super) fn used_at(&self, now: Millis) {
+    pub(super) fn set_last_used(&self, now: Millis) {
         self.last_used.store(now.0, Ordering::Relaxed);
     }
 
@@ -125,9 +125,9 @@ impl SessionRef {
     /// The errors of [`check`](Self::check).
     pub(crate) fn select<'a>(
         &self,
-        found: impl Iterator<Item = (&'a PartitionKey, ReadSummary)>,
+        results: impl Iterator<Item = (&'a PartitionKey, ReadSummary)>,
     ) -> Result<Vec<bool>, ErrorCode> {
-        self.with(|session| found.map(|(key, news)| session.record_read(key, &news)).collect())
+        self.with(|session| results.map(|(key, summary)| session.record_read(key, &summary)).collect())
     }
 
     /// Returns the name that a partition's topic had when the session first found the topic's id.

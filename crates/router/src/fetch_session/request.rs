@@ -99,7 +99,7 @@ pub(crate) struct SessionRequest {
     /// consumers in eviction.
     pub(crate) follower: bool,
     /// The sender.
-    pub(crate) client: SessionOwner,
+    pub(crate) owner: SessionOwner,
     /// The client id, truncated for logging. Empty unless the request starts a session.
     pub(crate) client_id: String,
     /// Arrival of the request.
@@ -153,7 +153,7 @@ pub(crate) struct ChangeWatch {
     /// The changes that replicas report.
     pub(crate) changes: Arc<SessionChanges>,
     /// The moment before the partitions were read. Later appends end the wait.
-    pub(crate) mark: ChangeCursor,
+    pub(crate) cursor: ChangeCursor,
     /// For each partition to read, its slot: the index under which its replica reports changes to the
     /// session.
     pub(crate) slots: Vec<usize>,
@@ -165,9 +165,9 @@ pub(crate) struct FetchPlan {
     /// Which partitions the response contains.
     pub(crate) mode: Mode,
     /// Partitions to read, in order.
-    pub(crate) wanted: Vec<PartitionRequest>,
+    pub(crate) partitions: Vec<PartitionRequest>,
     /// Changes that end the wait of the request. Only for an incremental request.
-    pub(crate) watched: Option<ChangeWatch>,
+    pub(crate) watch: Option<ChangeWatch>,
 }
 
 /// Which partitions a response contains.

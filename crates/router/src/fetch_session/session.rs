@@ -18,29 +18,29 @@ use super::{
 /// A partition in a session, with the offsets that the client was last sent.
 #[derive(Debug)]
 struct CachedPartition {
-    wanted: PartitionRequest,
+    request: PartitionRequest,
     /// Name of the topic when the session first found its id. Another topic may have that name by now.
     topic_name: Option<Arc<str>>,
     high_watermark: Offset,
     log_start: Offset,
     /// Position in the read order. A partition that returns records moves to the end.
-    turn: u64,
+    read_position: u64,
 }
 
 impl CachedPartition {
     /// True if the response must contain the partition. Records that the partition was sent.
-    fn update(&mut self, news: &ReadSummary) -> bool {
-        let is_sent = news.bytes > 0
-            || news.must_send
-            || news.error
-            || news.high_watermark != self.high_watermark
-            || news.log_start != self.log_start;
+    fn update(&mut self, summary: &ReadSummary) -> bool {
+        let is_sent = summary.bytes > 0
+            || summary.must_send
+            || summary.error
+            || summary.high_watermark != self.high_watermark
+            || summary.log_start != self.log_start;
         // After an error, the next result is always sent.
-        self.high_watermark = if news.error { -1 } else { news.high_watermark };
+        self.high_watermark = if summary.error { -1 } else { summary.high_watermark };
         // A Kafka follower ignores the log start offset in a response with a diverging epoch, but may need it
         // to join the ISR, so it is sent again (docs/adr/0024).
-        let is_missed = news.must_send && (0..news.log_start).contains(&self.wanted.log_start);
-        self.log_start = if is_missed { -1 } else { news.log_start };
+        let is_missed = summary.must_send && (0..summary.log_start).contains(&self.request.log_start);
+        self.log_start = if is_missed { -1 } else { summary.log_start };
         is_sent
     }
 }
@@ -59,7 +59,7 @@ pub(super) struct Session {
     name_bytes: usize,
     /// Slots of the partitions that may have something new, keyed by their position in the read order.
     unread: BTreeMap<u64, usize>,
-    next_turn: u64,
+    next_read_position: u64,
     changes: Arc<SessionChanges>,
     /// Conditions and time of the last request that read all partitions.
     last_full_read: Option<(ReadConditions, Millis)>,
@@ -76,7 +76,7 @@ impl Session {
             by_key: HashMap::new(),
             name_bytes: 0,
             unread: BTreeMap::new(),
-            next_turn: 0,
+            next_read_position: 0,
             changes: SessionChanges::new(request.conditions.is_follower()),
             last_full_read: None,
         }
@@ -99,8 +99,8 @@ impl Session {
     }
 
     /// Returns the memory in bytes that the session needs at most, if these partitions are added.
-    pub(super) fn bytes_with(&self, wanted: &[PartitionRequest]) -> usize {
-        let new = wanted.iter().filter(|one| !self.by_key.contains_key(&one.key));
+    pub(super) fn bytes_with(&self, requested: &[PartitionRequest]) -> usize {
+        let new = requested.iter().filter(|one| !self.by_key.contains_key(&one.key));
         self.bytes() + new.map(|one| one.key.bytes()).sum::<usize>()
     }
 
@@ -118,79 +118,85 @@ impl Session {
     /// Adds the partitions of the first request, with their results.
     pub(super) fn fill(
         &mut self,
-        wanted: &[PartitionRequest],
+        requested: &[PartitionRequest],
         results: impl Iterator<Item = ReadSummary>,
         image: &Image,
     ) {
-        self.slots.reserve_exact(wanted.len());
-        self.by_key.reserve(wanted.len());
-        for (wanted, news) in wanted.iter().zip(results) {
-            self.upsert_partition(wanted.clone(), image).update(&news);
+        self.slots.reserve_exact(requested.len());
+        self.by_key.reserve(requested.len());
+        for (requested, summary) in requested.iter().zip(results) {
+            self.upsert_partition(requested.clone(), image).update(&summary);
         }
     }
 
     /// Adds or changes a partition. The next read includes it.
-    fn upsert_partition(&mut self, mut wanted: PartitionRequest, image: &Image) -> &mut CachedPartition {
-        let known = self.by_key.get(&wanted.key).copied();
-        let slot = known.unwrap_or_else(|| self.add(wanted.clone()));
+    fn upsert_partition(&mut self, mut requested: PartitionRequest, image: &Image) -> &mut CachedPartition {
+        let known = self.by_key.get(&requested.key).copied();
+        let slot = known.unwrap_or_else(|| self.add(requested.clone()));
         let cached = self.slots[slot].as_mut().expect("a key has a partition");
         if cached.topic_name.is_none() {
-            cached.topic_name = image.topic_by_id(wanted.key.topic_id).map(|topic| Arc::clone(&topic.name));
+            cached.topic_name =
+                image.topic_by_id(requested.key.topic_id).map(|topic| Arc::clone(&topic.name));
         }
         // Keep the old key, because it shares the allocation of its topic name with the key in `by_key`.
-        std::mem::swap(&mut cached.wanted.key, &mut wanted.key);
-        cached.wanted = wanted;
-        self.unread.insert(cached.turn, slot);
+        std::mem::swap(&mut cached.request.key, &mut requested.key);
+        cached.request = requested;
+        self.unread.insert(cached.read_position, slot);
         cached
     }
 
-    fn add(&mut self, wanted: PartitionRequest) -> usize {
+    fn add(&mut self, requested: PartitionRequest) -> usize {
         let slot = self.free_slots.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.slots.len() - 1
         });
-        self.name_bytes += wanted.key.topic.len();
-        self.by_key.insert(wanted.key.clone(), slot);
-        let turn = self.next_turn;
-        self.next_turn += 1;
-        self.slots[slot] =
-            Some(CachedPartition { wanted, topic_name: None, high_watermark: -1, log_start: -1, turn });
+        self.name_bytes += requested.key.topic.len();
+        self.by_key.insert(requested.key.clone(), slot);
+        let read_position = self.next_read_position;
+        self.next_read_position += 1;
+        self.slots[slot] = Some(CachedPartition {
+            request: requested,
+            topic_name: None,
+            high_watermark: -1,
+            log_start: -1,
+            read_position,
+        });
         slot
     }
 
     /// Applies the partitions that an incremental request names.
     pub(super) fn change(
         &mut self,
-        wanted: Vec<PartitionRequest>,
+        requested: Vec<PartitionRequest>,
         forgotten: &[PartitionKey],
         image: &Image,
     ) {
-        for one in wanted {
+        for one in requested {
             self.upsert_partition(one, image);
         }
         for key in forgotten {
             let Some(slot) = self.by_key.remove(key) else { continue };
             let cached = self.slots[slot].take().expect("a key has a partition");
-            self.name_bytes -= cached.wanted.key.topic.len();
-            self.unread.remove(&cached.turn);
+            self.name_bytes -= cached.request.key.topic.len();
+            self.unread.remove(&cached.read_position);
             self.changes.forget(slot);
             self.free_slots.push(slot);
         }
     }
 
     /// True if the request must read all partitions. This is the case when the conditions have changed, and
-    /// for a follower also every `every_ms`, because the leader treats each read as a sign that the follower
-    /// is alive.
-    fn must_read_all(&self, request: &SessionRequest, every_ms: i64) -> bool {
+    /// for a follower also every `interval_ms`, because the leader treats each read as a sign that the
+    /// follower is alive.
+    fn must_read_all(&self, request: &SessionRequest, interval_ms: i64) -> bool {
         self.last_full_read.as_ref().is_none_or(|(conditions, at)| {
             *conditions != request.conditions
-                || (conditions.is_follower() && !(0..every_ms).contains(&request.now.since(*at)))
+                || (conditions.is_follower() && !(0..interval_ms).contains(&request.now.since(*at)))
         })
     }
 
     /// Estimates how many partitions the request will read in addition to those that it lists.
-    pub(super) fn next_reads(&self, request: &SessionRequest, every_ms: i64) -> usize {
-        match self.must_read_all(request, every_ms) {
+    pub(super) fn estimate_reads(&self, request: &SessionRequest, interval_ms: i64) -> usize {
+        match self.must_read_all(request, interval_ms) {
             true => self.size(),
             false => self.unread.len() + self.changes.count(),
         }
@@ -198,14 +204,15 @@ impl Session {
 
     /// Advances the session epoch, marking all partitions as unread if a full read is due. Returns the epoch
     /// of the next request.
-    pub(super) fn advance(&mut self, request: &SessionRequest, every_ms: i64) -> i32 {
-        if self.must_read_all(request, every_ms) {
+    pub(super) fn advance(&mut self, request: &SessionRequest, interval_ms: i64) -> i32 {
+        if self.must_read_all(request, interval_ms) {
             let is_follower = request.conditions.is_follower();
             if self.changes.is_for_follower() != is_follower {
                 std::mem::replace(&mut self.changes, SessionChanges::new(is_follower)).close();
             }
             let slots = self.slots.iter().enumerate();
-            self.unread = slots.filter_map(|(slot, cached)| Some((cached.as_ref()?.turn, slot))).collect();
+            self.unread =
+                slots.filter_map(|(slot, cached)| Some((cached.as_ref()?.read_position, slot))).collect();
             self.last_full_read = Some((request.conditions.clone(), request.now));
         }
         self.epoch = next_epoch(self.epoch);
@@ -214,28 +221,29 @@ impl Session {
 
     /// Returns the partitions to read now, in order.
     pub(super) fn partitions_to_read(&mut self) -> (Vec<PartitionRequest>, ChangeWatch) {
-        let (changed, mark) = self.changes.take();
+        let (changed, cursor) = self.changes.take();
         let cached = |slot: usize| self.slots[slot].as_ref();
-        self.unread.extend(changed.into_iter().filter_map(|slot| Some((cached(slot)?.turn, slot))));
+        self.unread.extend(changed.into_iter().filter_map(|slot| Some((cached(slot)?.read_position, slot))));
         let slots: Vec<usize> = self.unread.values().copied().collect();
-        let wanted = slots.iter().map(|slot| cached(*slot).expect("an unread slot is used").wanted.clone());
-        (wanted.collect(), ChangeWatch { changes: Arc::clone(&self.changes), mark, slots })
+        let requested =
+            slots.iter().map(|slot| cached(*slot).expect("an unread slot is used").request.clone());
+        (requested.collect(), ChangeWatch { changes: Arc::clone(&self.changes), cursor, slots })
     }
 
     /// Records the result of a read, and returns true if the response must contain the partition. A settled
     /// partition, which has nothing more to return, is not read again until it changes.
-    pub(super) fn record_read(&mut self, key: &PartitionKey, news: &ReadSummary) -> bool {
+    pub(super) fn record_read(&mut self, key: &PartitionKey, summary: &ReadSummary) -> bool {
         let Some(&slot) = self.by_key.get(key) else { return true };
         let cached = self.slots[slot].as_mut().expect("a key has a partition");
-        if news.bytes > 0 {
-            self.unread.remove(&cached.turn);
-            cached.turn = self.next_turn;
-            self.next_turn += 1;
-            self.unread.insert(cached.turn, slot);
-        } else if news.settled {
-            self.unread.remove(&cached.turn);
+        if summary.bytes > 0 {
+            self.unread.remove(&cached.read_position);
+            cached.read_position = self.next_read_position;
+            self.next_read_position += 1;
+            self.unread.insert(cached.read_position, slot);
+        } else if summary.settled {
+            self.unread.remove(&cached.read_position);
         }
-        cached.update(news)
+        cached.update(summary)
     }
 
     /// Returns the name that a partition's topic had when the session first found the topic's id.

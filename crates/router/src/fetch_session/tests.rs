@@ -36,7 +36,7 @@ pub(super) fn request(id: i32, epoch: i32, follower: bool, now: Millis) -> Sessi
         epoch,
         uses_ids: false,
         follower,
-        client: SessionOwner { principal: Principal::anonymous(), host: [127, 0, 0, 1].into() },
+        owner: SessionOwner { principal: Principal::anonymous(), host: [127, 0, 0, 1].into() },
         client_id: String::new(),
         now,
         conditions: ReadConditions { generation: 0, acls: AuthorizerIdentity::default(), reader, fields: 0 },
@@ -116,7 +116,7 @@ impl Client {
         let begun = self.sessions.begin(request, wanted, forgotten, &Image::default());
         self.check_counts();
         let (mode, wanted) = match begun {
-            Ok(begun) => (begun.mode, begun.wanted),
+            Ok(begun) => (begun.mode, begun.partitions),
             Err(code) => return code.to_string(),
         };
         let results: Vec<_> = wanted.iter().map(|one| (one.clone(), self.news(one))).collect();

@@ -32,10 +32,10 @@ async fn warns_once_when_client_only_asks_for_metadata() {
     let remote_client = || listeners.observe(&connection("PLAINTEXT", ELSEWHERE));
     let mut first = remote_client().expect("unknown");
     let mut second = remote_client().expect("unknown");
-    assert!(first.request(api::API_VERSIONS).is_none());
-    let warning = first.request(api::METADATA).expect("the first one");
-    assert!(first.request(api::METADATA).is_none());
-    let also = second.request(api::METADATA).expect("the first one of its connection");
+    assert!(first.on_request(api::API_VERSIONS).is_none());
+    let warning = first.on_request(api::METADATA).expect("the first one");
+    assert!(first.on_request(api::METADATA).is_none());
+    let also = second.on_request(api::METADATA).expect("the first one of its connection");
     let text = warning.await.expect("the client has not come");
     assert_eq!(
         text,
@@ -52,8 +52,11 @@ async fn names_other_listener_when_there_is_one() {
     let listeners = listeners("HOST://127.0.0.1:9092,DOCKER://broker:29092");
     assert!(listeners.observe(&connection("DOCKER", ELSEWHERE)).is_none());
     let mut remote_client = listeners.observe(&connection("HOST", ELSEWHERE)).expect("unknown");
-    let text =
-        remote_client.request(api::METADATA).expect("the first one").await.expect("the client has not come");
+    let text = remote_client
+        .on_request(api::METADATA)
+        .expect("the first one")
+        .await
+        .expect("the client has not come");
     assert!(text.ends_with("lead to this broker: connect to broker:29092 (listener DOCKER) there"), "{text}");
 }
 
@@ -62,13 +65,13 @@ async fn is_silent_when_client_comes_or_leaves() {
     let listeners = listeners("PLAINTEXT://localhost:9092");
     let remote_client = |host| listeners.observe(&connection("PLAINTEXT", host));
     let mut gone = remote_client(ELSEWHERE).expect("unknown");
-    let warning = gone.request(api::METADATA).expect("the first one");
+    let warning = gone.on_request(api::METADATA).expect("the first one");
     drop(gone);
     assert_eq!(warning.await, None);
     let mut asking = remote_client(ELSEWHERE).expect("unknown");
     let mut coming = remote_client(ELSEWHERE).expect("unknown");
-    let warning = asking.request(api::METADATA).expect("the first one");
-    assert!(coming.request(api::PRODUCE).is_none());
+    let warning = asking.on_request(api::METADATA).expect("the first one");
+    assert!(coming.on_request(api::PRODUCE).is_none());
     assert_eq!(warning.await, None);
     assert!(
         remote_client(ELSEWHERE).is_none()

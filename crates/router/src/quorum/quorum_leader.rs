@@ -17,7 +17,7 @@ pub(crate) struct QuorumLeader {
 
 impl QuorumLeader {
     /// Returns leader and epoch. The leader is -1 if there is none.
-    pub(crate) fn now(&self) -> (NodeId, LeaderEpoch) {
+    pub(crate) fn current(&self) -> (NodeId, LeaderEpoch) {
         let status = self.quorum.status();
         let status = status.borrow();
         (status.leader.unwrap_or(NO_LEADER), status.epoch)

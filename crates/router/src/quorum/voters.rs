@@ -30,8 +30,8 @@ impl Voters {
     }
 
     /// Refuses requests for another cluster.
-    pub(crate) fn check_cluster(&self, asked: Option<&StrBytes>) -> Result<(), ApiError> {
-        match asked {
+    pub(crate) fn check_cluster(&self, requested: Option<&StrBytes>) -> Result<(), ApiError> {
+        match requested {
             Some(id) if id.as_str() != &*self.cluster_id => Err(ApiError::new(
                 ErrorCode::INCONSISTENT_CLUSTER_ID,
                 format!(

@@ -33,7 +33,7 @@ pub(crate) struct ShareReply<const FETCH: bool> {
 pub(crate) struct PartitionReply {
     pub(crate) delivered: PartitionDelivery,
     /// The error of the acknowledgements.
-    pub(crate) refusal: Option<ApiError>,
+    pub(crate) acknowledge_error: Option<ApiError>,
     /// The current leader and its epoch if the error is NOT_LEADER_OR_FOLLOWER. Otherwise zeros, as in Kafka.
     leader: (NodeId, LeaderEpoch),
 }
@@ -41,7 +41,10 @@ pub(crate) struct PartitionReply {
 impl PartitionReply {
     /// Returns the error of the fetch and the error of the acknowledgements.
     fn errors(&self) -> [ErrorCode; 2] {
-        [self.delivered.error, self.refusal.as_ref().map_or(ErrorCode::NONE, |refusal| refusal.code)]
+        [
+            self.delivered.error,
+            self.acknowledge_error.as_ref().map_or(ErrorCode::NONE, |refusal| refusal.code),
+        ]
     }
 }
 
@@ -93,7 +96,7 @@ impl<const FETCH: bool> ShareReply<FETCH> {
         gather.out.put_i16(refusal.0);
         put_compact(
             &mut gather.out,
-            partition.refusal.as_ref().and_then(|refusal| refusal.message.as_deref()),
+            partition.acknowledge_error.as_ref().and_then(|refusal| refusal.message.as_deref()),
         );
         gather.out.put_i32(partition.leader.0);
         gather.out.put_i32(partition.leader.1);

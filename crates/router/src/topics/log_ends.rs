@@ -39,37 +39,37 @@ impl OffsetLookup {
     }
 
     /// Returns an entry for each partition. Each remote leader gets one request, which is not retried.
-    pub(crate) async fn of(
+    pub(crate) async fn lookup(
         &self,
         image: &Image,
         partitions: BTreeSet<TopicPartitionId>,
-        side: LogBound,
+        bound: LogBound,
     ) -> PartitionOffsets {
-        let (query, spec) = match side {
+        let (query, spec) = match bound {
             LogBound::Start => (OffsetQuery::Earliest, OffsetSpec::EARLIEST),
             LogBound::HighWatermark => (OffsetQuery::Latest, OffsetSpec::LATEST),
         };
-        let mut ends = PartitionOffsets::new();
+        let mut offsets = PartitionOffsets::new();
         let mut elsewhere = Vec::new();
         for id in partitions {
             let leader = image.partition_by_id(id.topic, id.partition).map_or(NO_LEADER, |it| it.leader);
             if leader == self.replicas.node() {
-                ends.insert(id, self.here(id, query));
+                offsets.insert(id, self.local_offset(id, query));
             } else if let Some(topic) = image.topic_by_id(id.topic) {
                 elsewhere.push((TopicPartition::new(topic.name.clone(), id.partition), leader));
             } else {
-                ends.insert(id, Err(ErrorCode::LEADER_NOT_AVAILABLE));
+                offsets.insert(id, Err(ErrorCode::LEADER_NOT_AVAILABLE));
             }
         }
-        for (at, end) in self.client.offsets_at(elsewhere, spec).await {
+        for (at, offset) in self.client.offsets_at(elsewhere, spec).await {
             let Some(topic) = image.topic(&at.topic) else { continue };
-            ends.insert(TopicPartitionId { topic: topic.id, partition: at.partition }, end);
+            offsets.insert(TopicPartitionId { topic: topic.id, partition: at.partition }, offset);
         }
-        ends
+        offsets
     }
 
     /// Reads an offset from this broker's replica, without checking the leader epoch (-1).
-    fn here(&self, id: TopicPartitionId, query: OffsetQuery) -> Result<Offset, ErrorCode> {
+    fn local_offset(&self, id: TopicPartitionId, query: OffsetQuery) -> Result<Offset, ErrorCode> {
         let replica = self.replicas.by_id(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         Ok(replica.list_offset(query, Isolation::Uncommitted, -1)?.offset)
     }

@@ -32,7 +32,7 @@ pub(super) struct Streak {
 
 impl Streak {
     /// Records a response with errors for these roles. Returns true if the errors have become persistent.
-    pub(super) fn refused(&mut self, roles: &[Role], now: Millis) -> bool {
+    pub(super) fn record_errors(&mut self, roles: &[Role], now: Millis) -> bool {
         match self.role {
             Some(role) if now.since(self.latest) <= MAX_GAP_MS => {
                 if roles.contains(&role) {
@@ -55,7 +55,7 @@ mod tests {
         let mut streak = Streak::default();
         (0..100).find(|second| {
             let roles = refused(*second).into_iter().map(|elections| Role::Coordinator { elections });
-            streak.refused(&roles.collect::<Vec<_>>(), Millis(second * 1000))
+            streak.record_errors(&roles.collect::<Vec<_>>(), Millis(second * 1000))
         })
     }
 

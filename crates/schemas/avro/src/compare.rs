@@ -29,14 +29,14 @@ pub(crate) fn compare(reader: &Model, writer: &Model) -> Comparison {
         steps: StepBudget::new(MAX_STEPS),
         depth: 0,
         path: Vec::new(),
-        verdicts: HashMap::new(),
-        found: Comparison::default(),
+        results: HashMap::new(),
+        comparison: Comparison::default(),
     };
-    if let Err(Invalid(limit)) = comparer.reads(reader.root, writer.root) {
-        comparer.found.problems.truncate(MAX_FINDINGS - 1);
-        comparer.found.problems.push(format!("The schemas cannot be compared. {limit}"));
+    if let Err(Invalid(limit)) = comparer.compare_types(reader.root, writer.root) {
+        comparer.comparison.problems.truncate(MAX_FINDINGS - 1);
+        comparer.comparison.problems.push(format!("The schemas cannot be compared. {limit}"));
     }
-    comparer.found
+    comparer.comparison
 }
 
 /// True if the reader can read the data. With `false`, at least one problem has been recorded. An error means
@@ -52,55 +52,61 @@ struct Comparer<'a> {
     path: Vec<&'a str>,
     /// Results for pairs of named types. A pair counts as compatible while it is being compared, so that
     /// recursive types terminate.
-    verdicts: HashMap<(TypeIndex, TypeIndex), bool>,
-    found: Comparison,
+    results: HashMap<(TypeIndex, TypeIndex), bool>,
+    comparison: Comparison,
 }
 
 impl<'a> Comparer<'a> {
     /// Checks that the reader's type can read the writer's type. If the writer's type is a union, every
     /// branch must be readable.
-    fn reads(&mut self, reader: TypeIndex, writer: TypeIndex) -> CanRead {
+    fn compare_types(&mut self, reader: TypeIndex, writer: TypeIndex) -> CanRead {
         self.steps.take(1)?;
-        let ours = &self.reader[reader];
-        let theirs = &self.writer[writer];
-        if let Kind::Union(branches) = &theirs.kind {
-            return branches.iter().try_fold(true, |all, branch| Ok(self.reads(reader, *branch)? && all));
+        let reader_type = &self.reader[reader];
+        let writer_type = &self.writer[writer];
+        if let Kind::Union(branches) = &writer_type.kind {
+            return branches
+                .iter()
+                .try_fold(true, |all, branch| Ok(self.compare_types(reader, *branch)? && all));
         }
-        if let Kind::Union(branches) = &ours.kind {
-            return self.any_branch_reads(branches, writer);
+        if let Kind::Union(branches) = &reader_type.kind {
+            return self.compare_with_union(branches, writer);
         }
-        if self.corresponds(ours, theirs)? {
-            return self.content_reads(reader, writer);
+        if self.corresponds(reader_type, writer_type)? {
+            return self.compare_corresponding(reader, writer);
         }
-        match (ours.name(), theirs.name()) {
-            (Some(new), Some(old)) if is_same_kind(ours, theirs) => self.problem(format_args!(
-                "The reader's schema names the type {new}, and the writer's schema {old}. \
+        match (reader_type.name(), writer_type.name()) {
+            (Some(new), Some(old)) if is_same_kind(reader_type, writer_type) => {
+                self.report_problem(format_args!(
+                    "The reader's schema names the type {new}, and the writer's schema {old}. \
                  Keep the name, or add {old} to the reader's `aliases`."
-            )),
-            _ => self.problem(format_args!(
+                ))
+            }
+            _ => self.report_problem(format_args!(
                 "The type {} of the reader's schema cannot read the type {} of the writer's schema.",
-                ours.kind.word(),
-                theirs.kind.word()
+                reader_type.kind.type_name(),
+                writer_type.kind.type_name()
             )),
         }
     }
 
     /// Checks that some branch of the reader's union can read the writer's type. If one can, the problems of
     /// the branches tried before it are discarded.
-    fn any_branch_reads(&mut self, branches: &[TypeIndex], writer: TypeIndex) -> CanRead {
-        let theirs = &self.writer[writer];
-        let earlier_problems = self.found.problems.len();
+    fn compare_with_union(&mut self, branches: &[TypeIndex], writer: TypeIndex) -> CanRead {
+        let writer_type = &self.writer[writer];
+        let earlier_problems = self.comparison.problems.len();
         let mut has_tried = false;
         // A reader prefers the writer's own type to a promotion, so the warnings are about that branch.
         for wants_same_kind in [true, false] {
             for &branch in branches {
                 self.steps.take(1)?;
-                let ours = &self.reader[branch];
-                if is_same_kind(ours, theirs) == wants_same_kind && self.corresponds(ours, theirs)? {
+                let reader_type = &self.reader[branch];
+                if is_same_kind(reader_type, writer_type) == wants_same_kind
+                    && self.corresponds(reader_type, writer_type)?
+                {
                     has_tried = true;
-                    if self.content_reads(branch, writer)? {
-                        self.found.problems.truncate(earlier_problems);
-                        self.warn_of_namespace(ours, theirs);
+                    if self.compare_corresponding(branch, writer)? {
+                        self.comparison.problems.truncate(earlier_problems);
+                        self.warn_of_namespace(reader_type, writer_type);
                         return Ok(true);
                     }
                 }
@@ -109,77 +115,81 @@ impl<'a> Comparer<'a> {
         if has_tried {
             return Ok(false);
         }
-        self.problem(format_args!(
+        self.report_problem(format_args!(
             "The union of the reader's schema has no branch for `{:.200}` of the writer's schema. Add one.",
-            theirs.label()
+            writer_type.label()
         ))
     }
 
     /// True if the kinds and names match. Namespaces are ignored, except when matching an alias.
-    fn corresponds(&mut self, ours: &Type, theirs: &Type) -> CanRead {
-        let (Some(named), Some(old)) = (&ours.named, theirs.name()) else {
-            return Ok(is_same_kind(ours, theirs) || is_promotion(&theirs.kind, &ours.kind));
+    fn corresponds(&mut self, reader_type: &Type, writer_type: &Type) -> CanRead {
+        let (Some(named), Some(old)) = (&reader_type.named, writer_type.name()) else {
+            return Ok(
+                is_same_kind(reader_type, writer_type) || is_promotion(&writer_type.kind, &reader_type.kind)
+            );
         };
         self.steps.take((old.full().len() / 256 + 1) * (named.aliases.len() + 1) - 1)?;
         // In Java, an alias without a namespace never matches if it is declared on a type that has a
         // namespace.
         let can_be_alias = !old.namespace().is_empty() || named.name.namespace().is_empty();
         let has_name = named.name.simple() == old.simple() || (can_be_alias && named.aliases.contains(old));
-        Ok(has_name && is_same_kind(ours, theirs))
+        Ok(has_name && is_same_kind(reader_type, writer_type))
     }
 
     /// Compares two types whose kinds and names match, caching the result for named types.
-    fn content_reads(&mut self, reader: TypeIndex, writer: TypeIndex) -> CanRead {
-        let ours = &self.reader[reader];
-        let theirs = &self.writer[writer];
-        self.warn_of_units(ours.unit, theirs.unit);
-        let Some(name) = ours.name() else { return self.parts_read(ours, theirs) };
-        match self.verdicts.get(&(reader, writer)) {
+    fn compare_corresponding(&mut self, reader: TypeIndex, writer: TypeIndex) -> CanRead {
+        let reader_type = &self.reader[reader];
+        let writer_type = &self.writer[writer];
+        self.warn_of_units(reader_type.unit, writer_type.unit);
+        let Some(name) = reader_type.name() else { return self.compare_contents(reader_type, writer_type) };
+        match self.results.get(&(reader, writer)) {
             Some(true) => Ok(true),
-            Some(false) => self.problem(format_args!(
+            Some(false) => self.report_problem(format_args!(
                 "The type {name} of the reader's schema cannot read its counterpart in the writer's schema."
             )),
             None => {
                 self.steps.take(ALLOCATION_STEPS)?;
-                self.verdicts.insert((reader, writer), true);
-                let verdict = self.parts_read(ours, theirs)?;
-                self.verdicts.insert((reader, writer), verdict);
-                Ok(verdict)
+                self.results.insert((reader, writer), true);
+                let can_read = self.compare_contents(reader_type, writer_type)?;
+                self.results.insert((reader, writer), can_read);
+                Ok(can_read)
             }
         }
     }
 
     /// Compares what two matching types contain: their items, fields, symbols or size.
-    fn parts_read(&mut self, ours: &'a Type, theirs: &Type) -> CanRead {
+    fn compare_contents(&mut self, reader_type: &'a Type, writer_type: &Type) -> CanRead {
         if self.depth > MAX_DEPTH {
             return Err(Invalid(format!("Their types are nested deeper than {MAX_DEPTH} levels.")));
         }
         self.depth += 1;
-        let verdict = match (&ours.kind, &theirs.kind) {
-            (Kind::Array(new), Kind::Array(old)) | (Kind::Map(new), Kind::Map(old)) => self.reads(*new, *old),
+        let can_read = match (&reader_type.kind, &writer_type.kind) {
+            (Kind::Array(new), Kind::Array(old)) | (Kind::Map(new), Kind::Map(old)) => {
+                self.compare_types(*new, *old)
+            }
             (Kind::Record { fields: new, .. }, Kind::Record { fields: old, .. }) => {
-                self.fields_read(new, old)
+                self.compare_fields(new, old)
             }
             (Kind::Enum { symbols: new, default: None }, Kind::Enum { symbols: old, .. }) => {
-                self.symbols_read(new, old)
+                self.compare_symbols(new, old)
             }
-            (Kind::Fixed(new), Kind::Fixed(old)) if new != old => self.problem(format_args!(
+            (Kind::Fixed(new), Kind::Fixed(old)) if new != old => self.report_problem(format_args!(
                 "The fixed type has {new} bytes in the reader's schema, and {old} in the writer's schema."
             )),
             _ => Ok(true),
         };
         self.depth -= 1;
-        verdict
+        can_read
     }
 
     /// Checks that the reader's enum, which has no default, has every symbol of the writer's.
-    fn symbols_read(&mut self, ours: &[String], theirs: &[String]) -> CanRead {
-        self.steps.take(ours.iter().chain(theirs).map(|symbol| step_cost(symbol)).sum())?;
-        let known: HashSet<&str> = ours.iter().map(String::as_str).collect();
-        let Some(symbol) = theirs.iter().find(|symbol| !known.contains(symbol.as_str())) else {
+    fn compare_symbols(&mut self, reader_symbols: &[String], writer_symbols: &[String]) -> CanRead {
+        self.steps.take(reader_symbols.iter().chain(writer_symbols).map(|symbol| step_cost(symbol)).sum())?;
+        let known: HashSet<&str> = reader_symbols.iter().map(String::as_str).collect();
+        let Some(symbol) = writer_symbols.iter().find(|symbol| !known.contains(symbol.as_str())) else {
             return Ok(true);
         };
-        self.problem(format_args!(
+        self.report_problem(format_args!(
             "The enum of the reader's schema lacks the symbol `{symbol:.200}` of the writer's schema. \
              Add the symbol, or give the reader's enum a `default`."
         ))
@@ -187,18 +197,19 @@ impl<'a> Comparer<'a> {
 
     /// Checks that each of the reader's fields either matches exactly one of the writer's, by name or alias,
     /// or matches none and has a default.
-    fn fields_read(&mut self, ours: &'a [Field], theirs: &[Field]) -> CanRead {
-        self.steps.take(theirs.iter().map(|field| step_cost(&field.name)).sum())?;
-        let written: HashMap<&str, &Field> = theirs.iter().map(|field| (&*field.name, field)).collect();
+    fn compare_fields(&mut self, reader_fields: &'a [Field], writer_fields: &[Field]) -> CanRead {
+        self.steps.take(writer_fields.iter().map(|field| step_cost(&field.name)).sum())?;
+        let written: HashMap<&str, &Field> =
+            writer_fields.iter().map(|field| (&*field.name, field)).collect();
         let mut all = true;
-        for field in ours {
+        for field in reader_fields {
             let names = || std::iter::once(&field.name).chain(&field.aliases);
             self.steps.take(names().map(|name| step_cost(name)).sum())?;
             let mut sources = names().filter_map(|name| written.get(name.as_str()));
             self.path.push(&field.name);
             all &= match (sources.next(), sources.next()) {
-                (Some(source), None) => self.reads(field.type_index, source.type_index)?,
-                (Some(_), Some(second)) => self.problem(format_args!(
+                (Some(source), None) => self.compare_types(field.type_index, source.type_index)?,
+                (Some(_), Some(second)) => self.report_problem(format_args!(
                     "The field of the reader's schema matches the writer's schema twice. \
                      Remove its alias `{:.200}`.",
                     second.name
@@ -212,7 +223,7 @@ impl<'a> Comparer<'a> {
                     }
                     true
                 }
-                (None, _) => self.problem(format_args!(
+                (None, _) => self.report_problem(format_args!(
                     "The reader's schema has this field without a default, and the writer's schema lacks it. \
                      Give it a `default`, or add its old name to its `aliases`."
                 ))?,
@@ -223,9 +234,9 @@ impl<'a> Comparer<'a> {
     }
 
     /// Java finds an enum or a fixed type in a union only by its full name.
-    fn warn_of_namespace(&mut self, ours: &Type, theirs: &Type) {
+    fn warn_of_namespace(&mut self, reader_type: &Type, writer_type: &Type) {
         if let (Kind::Enum { .. } | Kind::Fixed(_), Some(named), Some(old)) =
-            (&ours.kind, &ours.named, theirs.name())
+            (&reader_type.kind, &reader_type.named, writer_type.name())
             && named.name != *old
             && !named.aliases.contains(old)
         {
@@ -237,10 +248,10 @@ impl<'a> Comparer<'a> {
     }
 
     /// Warns if the decimal scale or the logical time type differs, which changes the meaning of the values.
-    fn warn_of_units(&mut self, ours: Option<Unit>, theirs: Option<Unit>) {
+    fn warn_of_units(&mut self, reader_unit: Option<Unit>, writer_unit: Option<Unit>) {
         const HARM: &str = "Avro does not convert the values, so readers get wrong ones.";
-        match (ours, theirs) {
-            _ if ours == theirs => {}
+        match (reader_unit, writer_unit) {
+            _ if reader_unit == writer_unit => {}
             (Some(Unit::Scale(new)), Some(Unit::Scale(old))) => self.warn(format_args!(
                 "The scale is {new} in the reader's schema, and {old} in the writer's schema. {HARM}"
             )),
@@ -251,24 +262,24 @@ impl<'a> Comparer<'a> {
         }
     }
 
-    fn warn(&mut self, rule: Arguments<'_>) {
-        if self.found.warnings.len() < MAX_FINDINGS {
-            self.found.warnings.push(with_field_path(&self.path, &rule.to_string()));
+    fn warn(&mut self, message: Arguments<'_>) {
+        if self.comparison.warnings.len() < MAX_FINDINGS {
+            self.comparison.warnings.push(with_field_path(&self.path, &message.to_string()));
         }
     }
 
     /// Records an incompatibility at the current field, and returns `Ok(false)`.
-    fn problem(&mut self, rule: Arguments<'_>) -> CanRead {
-        if self.found.problems.len() < MAX_FINDINGS {
+    fn report_problem(&mut self, message: Arguments<'_>) -> CanRead {
+        if self.comparison.problems.len() < MAX_FINDINGS {
             self.steps.take(ALLOCATION_STEPS + self.path.len())?;
-            self.found.problems.push(with_field_path(&self.path, &rule.to_string()));
+            self.comparison.problems.push(with_field_path(&self.path, &message.to_string()));
         }
         Ok(false)
     }
 }
 
-fn is_same_kind(ours: &Type, theirs: &Type) -> bool {
-    discriminant(&ours.kind) == discriminant(&theirs.kind)
+fn is_same_kind(reader_type: &Type, writer_type: &Type) -> bool {
+    discriminant(&reader_type.kind) == discriminant(&writer_type.kind)
 }
 
 fn is_promotion(from: &Kind, to: &Kind) -> bool {

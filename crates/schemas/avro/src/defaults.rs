@@ -25,9 +25,9 @@ pub(crate) struct DefaultChecker<'a> {
 impl DefaultChecker<'_> {
     /// Checks and returns the default of a field of the type `of`. As in Java, it may match any branch of a
     /// union.
-    pub(crate) fn default(&mut self, of: TypeIndex, value: &Json) -> Result<DefaultValue, AvroError> {
+    pub(crate) fn check_default(&mut self, of: TypeIndex, value: &Json) -> Result<DefaultValue, AvroError> {
         let mut stored = text::reprinted(value);
-        let fitted = match (&self.model[of].kind, &stored) {
+        let checked = match (&self.model[of].kind, &stored) {
             // Only the field's top-level value may be a number in a string, such as "NaN".
             (kind @ (Kind::Float | Kind::Double), Json::String(digits)) => {
                 text::number_in(digits).map(|number| {
@@ -35,9 +35,9 @@ impl DefaultChecker<'_> {
                     floating(kind, &stored).unwrap_or_else(|| stored.clone())
                 })
             }
-            _ => self.fit(of, value)?,
+            _ => self.check_value(of, value)?,
         };
-        let Some(mut normalized) = fitted else {
+        let Some(mut normalized) = checked else {
             let label = self.model[of].label();
             refuse!("The default {:.100} is not a value of the type `{label:.200}`.", value.to_string());
         };
@@ -49,7 +49,7 @@ impl DefaultChecker<'_> {
     /// that. Returns `None` if the value does not match.
     ///
     /// The depth of the value limits the recursion.
-    fn fit(&mut self, of: TypeIndex, value: &Json) -> Result<Option<Json>, AvroError> {
+    fn check_value(&mut self, of: TypeIndex, value: &Json) -> Result<Option<Json>, AvroError> {
         self.steps.take(match value {
             Json::String(text) | Json::Number(text) => step_cost(text),
             _ => 1,
@@ -68,13 +68,15 @@ impl DefaultChecker<'_> {
             (Kind::Long, Json::Number(digits)) => digits.parse::<i64>().is_ok(),
             (kind @ (Kind::Float | Kind::Double), Json::Number(_)) => return Ok(floating(kind, value)),
             (Kind::Array(of), Json::Array(items)) => {
-                let items = items.iter().map(|item| self.fit(*of, item));
+                let items = items.iter().map(|item| self.check_value(*of, item));
                 return Ok(items.collect::<Result<Option<_>, _>>()?.map(Json::Array));
             }
-            (Kind::Map(of), Json::Object(members)) => return self.members(members, &|_| Some(*of)),
-            (Kind::Record { fields, .. }, Json::Object(members)) => return self.record(fields, members),
+            (Kind::Map(of), Json::Object(members)) => return self.check_members(members, &|_| Some(*of)),
+            (Kind::Record { fields, .. }, Json::Object(members)) => {
+                return self.check_record(fields, members);
+            }
             (Kind::Union(branches), _) => {
-                return branches.iter().find_map(|of| self.fit(*of, value).transpose()).transpose();
+                return branches.iter().find_map(|of| self.check_value(*of, value).transpose()).transpose();
             }
             (Kind::ForwardRef(name), Json::Object(_)) => {
                 self.steps.take(step_cost(name) * self.open_records.len())?;
@@ -82,7 +84,7 @@ impl DefaultChecker<'_> {
                     refuse!("The default has a value of `{name:.200}`, which is a record around this field.");
                 }
                 return match self.model.names.get(name) {
-                    Some(defined) => self.fit(*defined, value),
+                    Some(defined) => self.check_value(*defined, value),
                     // The type is defined later. In the stored text its definition comes first, so the value
                     // is checked when that text is parsed.
                     None => self.untyped(value).map(Some),
@@ -94,7 +96,11 @@ impl DefaultChecker<'_> {
     }
 
     /// Checks an object against a record type. It must have a member for each field without a default.
-    fn record(&mut self, fields: &[Field], members: &[(String, Json)]) -> Result<Option<Json>, AvroError> {
+    fn check_record(
+        &mut self,
+        fields: &[Field],
+        members: &[(String, Json)],
+    ) -> Result<Option<Json>, AvroError> {
         self.steps.take(fields.iter().map(|field| step_cost(&field.name)).sum())?;
         self.steps.take(members.iter().map(|(key, _)| step_cost(key)).sum())?;
         let by_name: HashMap<&str, &Field> = fields.iter().map(|field| (&*field.name, field)).collect();
@@ -103,27 +109,27 @@ impl DefaultChecker<'_> {
         if given.copied().filter(is_required).count() < fields.iter().filter(is_required).count() {
             return Ok(None);
         }
-        self.members(members, &|key| by_name.get(key).map(|field| field.type_index))
+        self.check_members(members, &|key| by_name.get(key).map(|field| field.type_index))
     }
 
     /// Checks each member against its type. Java allows a record's default to have members that are not
     /// fields, and so have no type.
-    fn members(
+    fn check_members(
         &mut self,
         members: &[(String, Json)],
         type_of: &dyn Fn(&str) -> Option<TypeIndex>,
     ) -> Result<Option<Json>, AvroError> {
-        let mut fitted = Vec::new();
+        let mut checked = Vec::new();
         for (key, value) in members {
             self.steps.take(step_cost(key))?;
             let value = match type_of(key) {
-                Some(of) => self.fit(of, value)?,
+                Some(of) => self.check_value(of, value)?,
                 None => Some(self.untyped(value)?),
             };
             let Some(value) = value else { return Ok(None) };
-            fitted.push((key.clone(), value));
+            checked.push((key.clone(), value));
         }
-        Ok(Some(Json::Object(fitted)))
+        Ok(Some(Json::Object(checked)))
     }
 
     /// Accepts a value whose type is unknown, charging one step per byte of its text.

@@ -33,39 +33,39 @@ struct Encoder<'a> {
 impl Encoder<'_> {
     fn value(&mut self, id: TypeIndex, json: &Json) -> Result<(), AvroError> {
         let kind = &self.model[id].kind;
-        let misfit = || misfit(kind, json);
+        let mismatch = || type_mismatch(kind, json);
         match (kind, json) {
             (Kind::Null, Json::Null) => {}
             (Kind::Boolean, Json::Bool(value)) => self.payload.push((*value).into()),
             (Kind::Int, Json::Number(digits)) => {
-                self.long(digits.parse::<i32>().map_err(|_| misfit())?.into())
+                self.long(digits.parse::<i32>().map_err(|_| mismatch())?.into())
             }
-            (Kind::Long, Json::Number(digits)) => self.long(digits.parse().map_err(|_| misfit())?),
+            (Kind::Long, Json::Number(digits)) => self.long(digits.parse().map_err(|_| mismatch())?),
             (Kind::Float, Json::Number(digits)) => {
                 let number = digits.parse().ok().filter(|number: &f32| number.is_finite());
-                self.payload.extend(number.ok_or_else(misfit)?.to_le_bytes());
+                self.payload.extend(number.ok_or_else(mismatch)?.to_le_bytes());
             }
             (Kind::Double, Json::Number(digits)) => {
                 let number = digits.parse().ok().filter(|number: &f64| number.is_finite());
-                self.payload.extend(number.ok_or_else(misfit)?.to_le_bytes());
+                self.payload.extend(number.ok_or_else(mismatch)?.to_le_bytes());
             }
             (Kind::Float, Json::String(word)) => {
-                self.payload.extend((not_finite(word).ok_or_else(misfit)? as f32).to_le_bytes());
+                self.payload.extend((not_finite(word).ok_or_else(mismatch)? as f32).to_le_bytes());
             }
             (Kind::Double, Json::String(word)) => {
-                self.payload.extend(not_finite(word).ok_or_else(misfit)?.to_le_bytes());
+                self.payload.extend(not_finite(word).ok_or_else(mismatch)?.to_le_bytes());
             }
             (Kind::String, Json::String(text)) => self.bytes(text.as_bytes()),
             // Confluent's deserializers expect no length prefix if the whole schema is `bytes`.
             (Kind::Bytes, Json::String(text)) if id == self.model.root => {
-                self.payload = latin1(text).ok_or_else(misfit)?;
+                self.payload = latin1(text).ok_or_else(mismatch)?;
             }
-            (Kind::Bytes, Json::String(text)) => self.bytes(&latin1(text).ok_or_else(misfit)?),
+            (Kind::Bytes, Json::String(text)) => self.bytes(&latin1(text).ok_or_else(mismatch)?),
             (Kind::Fixed(size), Json::String(text)) => {
-                self.payload.extend(latin1(text).filter(|bytes| bytes.len() == *size).ok_or_else(misfit)?);
+                self.payload.extend(latin1(text).filter(|bytes| bytes.len() == *size).ok_or_else(mismatch)?);
             }
             (Kind::Enum { symbols, .. }, Json::String(symbol)) => {
-                self.index(symbol, &mut symbols.iter().map(String::as_str))?.ok_or_else(misfit)?;
+                self.index(symbol, &mut symbols.iter().map(String::as_str))?.ok_or_else(mismatch)?;
             }
             (Kind::Union(branches), _) => self.union(branches, json)?,
             (Kind::Array(of), Json::Array(items)) => {
@@ -75,7 +75,7 @@ impl Encoder<'_> {
             }
             (Kind::Map(of), Json::Object(members)) => self.map(*of, members)?,
             (Kind::Record { fields, .. }, Json::Object(members)) => self.record(fields, members)?,
-            _ => return Err(misfit()),
+            _ => return Err(mismatch()),
         }
         Ok(())
     }
@@ -131,12 +131,12 @@ impl Encoder<'_> {
     /// Writes and returns the position of a symbol or a branch, if there is one.
     fn index(
         &mut self,
-        wanted: &str,
+        target: &str,
         all: &mut dyn Iterator<Item = &str>,
     ) -> Result<Option<usize>, AvroError> {
-        let Some((index, _)) = all.enumerate().find(|(_, name)| *name == wanted) else { return Ok(None) };
+        let Some((index, _)) = all.enumerate().find(|(_, name)| *name == target) else { return Ok(None) };
         // Comparing a name is much less work than a usual step.
-        self.steps.take(index * step_cost(wanted) / 16)?;
+        self.steps.take(index * step_cost(target) / 16)?;
         self.long(index as i64);
         Ok(Some(index))
     }
@@ -173,7 +173,7 @@ fn latin1(text: &str) -> Option<Vec<u8>> {
     text.chars().map(|character| u8::try_from(character).ok()).collect()
 }
 
-fn misfit(kind: &Kind, json: &Json) -> AvroError {
+fn type_mismatch(kind: &Kind, json: &Json) -> AvroError {
     let advice = match kind {
         Kind::Bytes => " Write a string with one character up to \\u00FF for each byte.".to_owned(),
         Kind::Fixed(size) => format!(" Write a string of {size} characters up to \\u00FF."),
@@ -183,6 +183,6 @@ fn misfit(kind: &Kind, json: &Json) -> AvroError {
     AvroError::new(format_args!(
         "{:.100} is not a value of the type {}.{advice}",
         json.to_string(),
-        kind.word()
+        kind.type_name()
     ))
 }

@@ -9,7 +9,7 @@ pub(crate) struct AvroError(Box<Details>);
 
 #[derive(Debug)]
 struct Details {
-    rule: String,
+    message: String,
     /// The names of the enclosing fields, the innermost first.
     fields: Vec<String>,
 }
@@ -25,7 +25,7 @@ impl AvroError {
     /// Returns an error with this message.
     #[cold]
     pub(crate) fn new(rule: std::fmt::Arguments<'_>) -> Self {
-        Self(Box::new(Details { rule: rule.to_string(), fields: Vec::new() }))
+        Self(Box::new(Details { message: rule.to_string(), fields: Vec::new() }))
     }
 
     /// Adds the next enclosing field to the path.
@@ -46,7 +46,7 @@ impl From<Invalid> for AvroError {
 impl From<AvroError> for Invalid {
     fn from(error: AvroError) -> Self {
         let fields: Vec<&str> = error.0.fields.iter().rev().map(String::as_str).collect();
-        Self(with_field_path(&fields, &error.0.rule))
+        Self(with_field_path(&fields, &error.0.message))
     }
 }
 

@@ -28,12 +28,12 @@ pub(crate) fn link(model: &mut Model, first: TypeIndex, steps: &mut StepBudget) 
         targets.push(target);
         model.has_forward_refs = true;
     }
-    let connect = |id: &mut TypeIndex| *id = id.checked_sub(first).map_or(*id, |index| targets[index]);
+    let resolve = |id: &mut TypeIndex| *id = id.checked_sub(first).map_or(*id, |index| targets[index]);
     for new in &mut model.types[first..] {
         match &mut new.kind {
-            Kind::Array(of) | Kind::Map(of) => connect(of),
-            Kind::Union(branches) => branches.iter_mut().for_each(connect),
-            Kind::Record { fields, .. } => fields.iter_mut().for_each(|field| connect(&mut field.type_index)),
+            Kind::Array(of) | Kind::Map(of) => resolve(of),
+            Kind::Union(branches) => branches.iter_mut().for_each(resolve),
+            Kind::Record { fields, .. } => fields.iter_mut().for_each(|field| resolve(&mut field.type_index)),
             _ => {}
         }
     }
@@ -81,7 +81,7 @@ impl ModelPair<'_> {
             (Kind::Record { fields: a, .. }, Kind::Record { fields: b, .. }) => {
                 a.len() == b.len() && a.iter().zip(b).all(|(a, b)| self.has_same_field(a, b))
             }
-            (a, b) => a.word() == b.word(),
+            (a, b) => a.type_name() == b.type_name(),
         };
         has_same_content && sorted(&self.0[a].properties) == sorted(&self.1[b].properties)
     }

@@ -158,7 +158,7 @@ impl Kind {
     }
 
     /// Returns Avro's name for this kind. The type `error` counts as a record.
-    pub(crate) fn word(&self) -> &'static str {
+    pub(crate) fn type_name(&self) -> &'static str {
         match self {
             Self::Null => "null",
             Self::Boolean => "boolean",
@@ -194,7 +194,7 @@ impl Type {
     pub(crate) fn label(&self) -> &str {
         match &self.kind {
             Kind::ForwardRef(name) => name,
-            kind => self.name().map_or(kind.word(), Name::full),
+            kind => self.name().map_or(kind.type_name(), Name::full),
         }
     }
 }

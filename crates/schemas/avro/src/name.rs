@@ -19,12 +19,12 @@ pub(crate) struct Name {
 }
 
 impl Name {
-    /// Parses a name that appears within the namespace `space`. A name that contains a dot has its own
+    /// Parses a name that appears within the namespace `namespace`. A name that contains a dot has its own
     /// namespace.
-    pub(crate) fn new(text: &str, space: &str) -> Result<Self, AvroError> {
-        let (space, simple) = text.rsplit_once('.').unwrap_or((space, text));
-        check_word(simple)?;
-        let full = if space.is_empty() { simple.to_owned() } else { format!("{space}.{simple}") };
+    pub(crate) fn new(text: &str, namespace: &str) -> Result<Self, AvroError> {
+        let (namespace, simple) = text.rsplit_once('.').unwrap_or((namespace, text));
+        check_identifier(simple)?;
+        let full = if namespace.is_empty() { simple.to_owned() } else { format!("{namespace}.{simple}") };
         Ok(Self { simple_at: full.len() - simple.len(), full })
     }
 
@@ -43,9 +43,9 @@ impl Name {
         &self.full[..self.simple_at.saturating_sub(1)]
     }
 
-    /// Returns the text by which Java refers to this name within `space`.
-    pub(crate) fn seen_from(&self, space: &str) -> &str {
-        if self.namespace() == space && !TYPE_WORDS.contains(&self.simple()) {
+    /// Returns the text by which Java refers to this name within `namespace`.
+    pub(crate) fn relative_to(&self, namespace: &str) -> &str {
+        if self.namespace() == namespace && !TYPE_WORDS.contains(&self.simple()) {
             self.simple()
         } else {
             &self.full
@@ -61,7 +61,7 @@ impl fmt::Display for Name {
 }
 
 /// Checks a simple name, a part of a namespace, a field's name or a symbol.
-pub(crate) fn check_word(word: &str) -> Result<(), AvroError> {
+pub(crate) fn check_identifier(word: &str) -> Result<(), AvroError> {
     let begins_well = word.starts_with(|first: char| !first.is_ascii_digit());
     if !begins_well || !word.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         refuse!(

@@ -13,7 +13,7 @@ use crate::{
     error::{AvroError, refuse},
     link,
     model::{Field, Kind, Members, Model, Named, Type, TypeIndex, Unit},
-    name::{Name, check_word, step_cost},
+    name::{Name, check_identifier, step_cost},
     text,
 };
 
@@ -30,12 +30,12 @@ pub(crate) fn parse(text: &str, references: &[SchemaReference<'_>]) -> Result<Mo
     let mut parser =
         Parser { model: Model::default(), open_records: Vec::new(), steps: StepBudget::new(MAX_STEPS) };
     for reference in references {
-        let root = parser.text(reference.text).map_err(|error| {
+        let root = parser.parse_text(reference.text).map_err(|error| {
             Invalid(format!("The reference `{:.200}` is invalid. {}", reference.name, Invalid::from(error)))
         })?;
         parser.model.referenced.push(root);
     }
-    parser.model.root = parser.text(text)?;
+    parser.model.root = parser.parse_text(text)?;
     Ok(parser.model)
 }
 
@@ -50,13 +50,13 @@ struct Parser {
 
 impl Parser {
     /// Adds the types of one schema text to the model, resolves its forward references, and returns its root.
-    fn text(&mut self, text: &str) -> Result<TypeIndex, AvroError> {
+    fn parse_text(&mut self, text: &str) -> Result<TypeIndex, AvroError> {
         if text.len() > MAX_SCHEMA_BYTES {
             refuse!("The schema has {} bytes. The limit is {MAX_SCHEMA_BYTES}.", text.len());
         }
         self.steps.take(text.len() / 8)?;
         let first = self.model.types.len();
-        let root = self.any(&Json::parse(&text::without_comments(text))?, "")?;
+        let root = self.parse_type(&Json::parse(&text::without_comments(text))?, "")?;
         link::link(&mut self.model, first, &mut self.steps)?;
         // A root that repeats a definition of a reference stands for that definition.
         Ok(self.model[root].name().map_or(root, |name| self.model.names[name.full()]))
@@ -72,15 +72,15 @@ impl Parser {
     }
 
     /// Parses a type in any of its three JSON forms: a name, an object, or an array (a union).
-    fn any(&mut self, json: &Json, space: &str) -> Result<TypeIndex, AvroError> {
+    fn parse_type(&mut self, json: &Json, namespace: &str) -> Result<TypeIndex, AvroError> {
         match json {
-            Json::String(name) => self.by_name(name, space),
-            Json::Object(_) => self.object(json, space),
+            Json::String(name) => self.by_name(name, namespace),
+            Json::Object(_) => self.object(json, namespace),
             Json::Array(branches) => {
                 if branches.iter().any(|branch| matches!(branch, Json::Array(_))) {
                     refuse!("A union has a union as a branch. List all branches in one union.");
                 }
-                let branches = branches.iter().map(|branch| self.any(branch, space));
+                let branches = branches.iter().map(|branch| self.parse_type(branch, namespace));
                 let kind = Kind::Union(branches.collect::<Result<_, _>>()?);
                 Ok(self.add(Type::plain(kind)))
             }
@@ -90,59 +90,63 @@ impl Parser {
 
     /// Looks up a name in the current namespace, and then among the types without a namespace. An unknown
     /// name becomes a forward reference.
-    fn by_name(&mut self, name: &str, space: &str) -> Result<TypeIndex, AvroError> {
+    fn by_name(&mut self, name: &str, namespace: &str) -> Result<TypeIndex, AvroError> {
         if let Some(kind) = Kind::primitive(name) {
             return Ok(self.add(Type::plain(kind)));
         }
-        let full =
-            if space.is_empty() || name.contains('.') { name.into() } else { format!("{space}.{name}") };
+        let full = if namespace.is_empty() || name.contains('.') {
+            name.into()
+        } else {
+            format!("{namespace}.{name}")
+        };
         self.steps.take(step_cost(&full))?;
         let known = self.model.names.get(&full).or_else(|| self.model.names.get(name)).copied();
         Ok(known.unwrap_or_else(|| self.add(Type::plain(Kind::ForwardRef(full)))))
     }
 
-    fn object(&mut self, json: &Json, space: &str) -> Result<TypeIndex, AvroError> {
-        let word = required_text(json, "type", "A type")?;
-        let is_named = matches!(word, "record" | "error" | "enum" | "fixed");
-        let named = if is_named { Some(self.named(json, space)?) } else { None };
-        let space = named.as_ref().map_or(space, |named| named.name.namespace());
-        let owner = || named.as_ref().map_or(format!("The {word}"), |it| format!("The {word} {}", it.name));
-        let kind = match (word, json.get(content_key(word))) {
+    fn object(&mut self, json: &Json, namespace: &str) -> Result<TypeIndex, AvroError> {
+        let type_name = required_text(json, "type", "A type")?;
+        let is_named = matches!(type_name, "record" | "error" | "enum" | "fixed");
+        let named = if is_named { Some(self.named(json, namespace)?) } else { None };
+        let namespace = named.as_ref().map_or(namespace, |named| named.name.namespace());
+        let owner =
+            || named.as_ref().map_or(format!("The {type_name}"), |it| format!("The {type_name} {}", it.name));
+        let kind = match (type_name, json.get(content_key(type_name))) {
             ("record" | "error", Some(Json::Array(fields))) => {
                 self.open_records.extend(named.iter().map(|named| named.name.full().to_owned()));
-                let fields = self.fields(fields, space)?;
+                let fields = self.fields(fields, namespace)?;
                 self.open_records.pop();
-                Kind::Record { fields, is_error: word == "error" }
+                Kind::Record { fields, is_error: type_name == "error" }
             }
             ("enum", Some(Json::Array(symbols))) => enumeration(symbols, optional_text(json, "default"))?,
             ("record" | "error" | "enum", _) => {
-                refuse!("{} needs an array `{}`.", owner(), content_key(word))
+                refuse!("{} needs an array `{}`.", owner(), content_key(type_name))
             }
             ("fixed", size) => match size.and_then(|size| text::reprinted(size).to_string().parse().ok()) {
                 Some(size @ 0..=MAX_FIXED_BYTES) => Kind::Fixed(size),
                 _ => refuse!("{} needs a `size` from 0 to {MAX_FIXED_BYTES}.", owner()),
             },
-            ("array", Some(items)) => Kind::Array(self.any(items, space)?),
-            ("map", Some(values)) => Kind::Map(self.any(values, space)?),
-            ("array" | "map", None) => refuse!("{} needs a type as `{}`.", owner(), content_key(word)),
-            _ => match Kind::primitive(word) {
+            ("array", Some(items)) => Kind::Array(self.parse_type(items, namespace)?),
+            ("map", Some(values)) => Kind::Map(self.parse_type(values, namespace)?),
+            ("array" | "map", None) => refuse!("{} needs a type as `{}`.", owner(), content_key(type_name)),
+            _ => match Kind::primitive(type_name) {
                 Some(kind) => kind,
-                None => return self.by_name(word, space),
+                None => return self.by_name(type_name, namespace),
             },
         };
         let mut properties = properties(json, TYPE_KEYS);
-        if word == "enum" {
+        if type_name == "enum" {
             properties.retain(|(key, _)| key != "default");
         }
         Ok(self.add(Type { unit: Unit::of(&kind, json), kind, named, properties }))
     }
 
     /// Parses the name, aliases and documentation of a record, an enum or a fixed type.
-    fn named(&mut self, json: &Json, space: &str) -> Result<Box<Named>, AvroError> {
-        let space = optional_text(json, "namespace").unwrap_or(space);
-        let name = Name::new(required_text(json, "name", "A record, an enum or a fixed type")?, space)?;
+    fn named(&mut self, json: &Json, namespace: &str) -> Result<Box<Named>, AvroError> {
+        let namespace = optional_text(json, "namespace").unwrap_or(namespace);
+        let name = Name::new(required_text(json, "name", "A record, an enum or a fixed type")?, namespace)?;
         self.steps.take(step_cost(name.full()))?;
-        name.full().split('.').try_for_each(check_word)?;
+        name.full().split('.').try_for_each(check_identifier)?;
         if Kind::primitive(name.full()).is_some() {
             refuse!("{name} is the name of a primitive type. Choose another name.");
         }
@@ -158,7 +162,7 @@ impl Parser {
         Ok(Box::new(Named { name, doc: optional_text(json, "doc").map(Into::into), aliases: distinct }))
     }
 
-    fn fields(&mut self, list: &[Json], space: &str) -> Result<Vec<Field>, AvroError> {
+    fn fields(&mut self, list: &[Json], namespace: &str) -> Result<Vec<Field>, AvroError> {
         let mut seen = HashSet::new();
         let mut fields = Vec::with_capacity(list.len());
         for json in list {
@@ -166,15 +170,15 @@ impl Parser {
             if !seen.insert(name) {
                 refuse!("The record has two fields `{name:.200}`. Rename one.");
             }
-            fields.push(self.field(name, json, space).map_err(|error| error.within(name))?);
+            fields.push(self.field(name, json, namespace).map_err(|error| error.within(name))?);
         }
         Ok(fields)
     }
 
-    fn field(&mut self, name: &str, json: &Json, space: &str) -> Result<Field, AvroError> {
-        check_word(name)?;
-        let Some(of) = json.get("type") else { refuse!("A field needs a `type`.") };
-        let of = self.any(of, space)?;
+    fn field(&mut self, name: &str, json: &Json, namespace: &str) -> Result<Field, AvroError> {
+        check_identifier(name)?;
+        let Some(type_index) = json.get("type") else { refuse!("A field needs a `type`.") };
+        let type_index = self.parse_type(type_index, namespace)?;
         let order = json.get("order").map(|order| order.as_str().unwrap_or_default().to_ascii_lowercase());
         let order = match order.as_deref() {
             None | Some("ascending") => None,
@@ -182,16 +186,16 @@ impl Parser {
             Some("ignore") => Some("ignore"),
             Some(_) => refuse!("The `order` must be \"ascending\", \"descending\" or \"ignore\"."),
         };
-        let mut fitting = DefaultChecker {
+        let mut default_checker = DefaultChecker {
             model: &self.model,
             open_records: &self.open_records,
             steps: &mut self.steps,
             has_unknown_symbol: false,
         };
-        let default = json.get("default").map(|value| fitting.default(of, value));
+        let default = json.get("default").map(|value| default_checker.check_default(type_index, value));
         Ok(Field {
             name: name.to_owned(),
-            type_index: of,
+            type_index,
             doc: optional_text(json, "doc").map(Into::into),
             default: default.transpose()?.map(Box::new),
             order,
@@ -202,8 +206,8 @@ impl Parser {
 }
 
 /// Returns the key under which a complex type has its content.
-fn content_key(word: &str) -> &'static str {
-    match word {
+fn content_key(type_name: &str) -> &'static str {
+    match type_name {
         "enum" => "symbols",
         "fixed" => "size",
         "array" => "items",
@@ -217,7 +221,7 @@ fn enumeration(list: &[Json], default: Option<&str>) -> Result<Kind, AvroError> 
     let mut symbols = Vec::with_capacity(list.len());
     for symbol in list {
         let Some(symbol) = symbol.as_str() else { refuse!("The symbols of an enum must be strings.") };
-        check_word(symbol)?;
+        check_identifier(symbol)?;
         if !seen.insert(symbol) {
             refuse!("The enum has the symbol `{symbol:.200}` twice. Remove one.");
         }

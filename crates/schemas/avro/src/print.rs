@@ -17,11 +17,14 @@ use crate::{
 
 /// Returns the text of a schema. Fails if the text would be nested too deeply.
 pub(crate) fn print(model: &Model, form: Form) -> Result<String, Invalid> {
-    let mut printer = Printer { model, is_normalizing: form == Form::Normalized, known: HashSet::new() };
+    let mut printer =
+        Printer { model, is_normalizing: form == Form::Normalized, defined_names: HashSet::new() };
     if form != Form::Resolved {
-        printer.known.extend(model.referenced.iter().filter_map(|id| Some(model[*id].name()?.full())));
+        printer
+            .defined_names
+            .extend(model.referenced.iter().filter_map(|id| Some(model[*id].name()?.full())));
     }
-    Ok(printer.any(model.root, "", 0)?.to_string())
+    Ok(printer.print_type(model.root, "", 0)?.to_string())
 }
 
 /// Returns the model if it can be printed in every form, and if its stored text parses back to the same
@@ -44,22 +47,22 @@ pub(crate) fn printable(
     if stored == text || (references.is_empty() && !model.has_forward_refs) {
         return Ok(model);
     }
-    let spoiled = |reason: &str| {
+    let meaning_changed = |reason: &str| {
         Invalid(format!(
             "Avro prints this schema as a text with another meaning. \
              Define each type before its use, and give each type a namespace. {reason}"
         ))
     };
-    let again = parse::parse(&stored, references).map_err(|invalid| spoiled(&invalid.0))?;
+    let reparsed = parse::parse(&stored, references).map_err(|invalid| meaning_changed(&invalid.0))?;
     let differs = |(name, id): &(&String, &TypeIndex)| {
-        !again
+        !reparsed
             .names
             .get(*name)
-            .is_some_and(|other| ModelPair(&model, &again).has_same_definition(**id, *other))
+            .is_some_and(|other| ModelPair(&model, &reparsed).has_same_definition(**id, *other))
     };
     match model.names.iter().filter(differs).min() {
-        Some((name, _)) => Err(spoiled(&format!("The type `{name:.200}` would change."))),
-        None => Ok(again),
+        Some((name, _)) => Err(meaning_changed(&format!("The type `{name:.200}` would change."))),
+        None => Ok(reparsed),
     }
 }
 
@@ -69,21 +72,21 @@ struct Printer<'a> {
     model: &'a Model,
     is_normalizing: bool,
     /// The full names that are already defined, and are therefore printed as a name only.
-    known: HashSet<&'a str>,
+    defined_names: HashSet<&'a str>,
 }
 
 impl<'a> Printer<'a> {
     /// Prints a type. A named type is defined at its first use, and printed as a name after that.
-    fn any(&mut self, id: TypeIndex, space: &str, depth: usize) -> Result<Json, Invalid> {
+    fn print_type(&mut self, id: TypeIndex, namespace: &str, depth: usize) -> Result<Json, Invalid> {
         let this = &self.model[id];
         if let Some(name) = this.name()
-            && !self.known.insert(name.full())
+            && !self.defined_names.insert(name.full())
         {
-            return Ok(string(name.seen_from(space)));
+            return Ok(string(name.relative_to(namespace)));
         }
         let is_complex = matches!(this.kind, Kind::Array(_) | Kind::Map(_) | Kind::Union(_));
         if !is_complex && this.named.is_none() && this.properties.is_empty() {
-            return Ok(string(this.kind.word()));
+            return Ok(string(this.kind.type_name()));
         }
         if depth >= MAX_DEPTH {
             let rule =
@@ -91,46 +94,46 @@ impl<'a> Printer<'a> {
             return Err(Invalid(rule));
         }
         if let Kind::Union(branches) = &this.kind {
-            let branches = branches.iter().map(|branch| self.any(*branch, space, depth + 1));
+            let branches = branches.iter().map(|branch| self.print_type(*branch, namespace, depth + 1));
             return Ok(Json::Array(branches.collect::<Result<_, _>>()?));
         }
-        self.object(this, space, depth).map(Json::Object)
+        self.object(this, namespace, depth).map(Json::Object)
     }
 
-    fn object(&mut self, this: &'a Type, space: &str, depth: usize) -> Result<Members, Invalid> {
+    fn object(&mut self, this: &'a Type, namespace: &str, depth: usize) -> Result<Members, Invalid> {
         let is_error = matches!(this.kind, Kind::Record { is_error: true, .. });
-        let mut out = vec![member("type", string(if is_error { "error" } else { this.kind.word() }))];
+        let mut out = vec![member("type", string(if is_error { "error" } else { this.kind.type_name() }))];
         if let Some(Named { name, doc, .. }) = this.named.as_deref() {
             out.push(member("name", string(name.simple())));
-            if name.namespace() != space {
+            if name.namespace() != namespace {
                 out.push(member("namespace", string(name.namespace())));
             }
             out.extend(doc.as_deref().map(|doc| member("doc", string(doc))));
         }
-        let space = this.name().map_or(space, |name| name.namespace());
+        let namespace = this.name().map_or(namespace, |name| name.namespace());
         match &this.kind {
             Kind::Fixed(size) => out.push(member("size", Json::Number(size.to_string()))),
             Kind::Enum { symbols, default } => {
                 out.push(member("symbols", Json::Array(symbols.iter().map(|it| string(it)).collect())));
                 out.extend(default.as_deref().map(|symbol| member("default", string(symbol))));
             }
-            Kind::Array(of) => out.push(member("items", self.any(*of, space, depth + 1)?)),
-            Kind::Map(of) => out.push(member("values", self.any(*of, space, depth + 1)?)),
+            Kind::Array(of) => out.push(member("items", self.print_type(*of, namespace, depth + 1)?)),
+            Kind::Map(of) => out.push(member("values", self.print_type(*of, namespace, depth + 1)?)),
             Kind::Record { fields, .. } => {
-                let fields = fields.iter().map(|field| self.field(field, space, depth + 2));
+                let fields = fields.iter().map(|field| self.field(field, namespace, depth + 2));
                 out.push(member("fields", Json::Array(fields.collect::<Result<_, _>>()?)));
             }
             _ => {}
         }
         out.extend(self.properties(&this.properties));
         let aliases = this.named.iter().flat_map(|named| &named.aliases);
-        out.extend(self.aliases(aliases.map(|alias| alias.seen_from(space)).collect()));
+        out.extend(self.aliases(aliases.map(|alias| alias.relative_to(namespace)).collect()));
         Ok(out)
     }
 
-    fn field(&mut self, field: &Field, space: &str, depth: usize) -> Result<Json, Invalid> {
-        let of = self.any(field.type_index, space, depth + 1)?;
-        let mut out = vec![member("name", string(&field.name)), member("type", of)];
+    fn field(&mut self, field: &Field, namespace: &str, depth: usize) -> Result<Json, Invalid> {
+        let field_type = self.print_type(field.type_index, namespace, depth + 1)?;
+        let mut out = vec![member("name", string(&field.name)), member("type", field_type)];
         out.extend(field.doc.as_deref().map(|doc| member("doc", string(doc))));
         if let Some(default) = &field.default {
             let value = if self.is_normalizing { &default.normalized } else { &default.stored };

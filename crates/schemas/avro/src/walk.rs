@@ -19,13 +19,13 @@ const FREE_VALUES: usize = 1000;
 
 /// Checks a payload. Memory is only allocated if the payload is invalid.
 pub(crate) fn check(model: &Model, payload: &[u8]) -> Result<(), AvroError> {
-    Walk::<false>::new(model, payload, 0).all()
+    Walk::<false>::new(model, payload, 0).walk_payload()
 }
 
 /// Returns the JSON of a payload.
 pub(crate) fn decode(model: &Model, payload: &[u8], max_bytes: usize) -> Result<String, AvroError> {
     let mut walk = Walk::<true>::new(model, payload, max_bytes);
-    walk.all()?;
+    walk.walk_payload()?;
     Ok(walk.json)
 }
 
@@ -46,7 +46,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
     }
 
     /// Walks the whole payload, which must be exactly one value of the root type.
-    fn all(&mut self) -> Result<(), AvroError> {
+    fn walk_payload(&mut self) -> Result<(), AvroError> {
         // Confluent's serializers write no length prefix if the whole schema is `bytes`.
         if matches!(self.model[self.model.root].kind, Kind::Bytes) {
             self.print_bytes(self.rest);
@@ -62,17 +62,17 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
     fn value(&mut self, id: TypeIndex, depth: usize) -> Result<(), AvroError> {
         match &self.model[id].kind {
             Kind::Null | Kind::ForwardRef(_) => self.print(&"null"),
-            Kind::Boolean => match self.array()? {
+            Kind::Boolean => match self.take_array()? {
                 [byte @ (0 | 1)] => self.print(&(byte == 1)),
                 [byte] => refuse!("A boolean must be the byte 0 or 1, but it is {byte}."),
             },
             Kind::Int => self.int().map(|number| self.print(&number))?,
             Kind::Long => self.long().map(|number| self.print(&number))?,
             Kind::Float if PRINTS => {
-                self.array().map(|it| self.print(&text::float(f32::from_le_bytes(it))))?
+                self.take_array().map(|it| self.print(&text::float(f32::from_le_bytes(it))))?
             }
             Kind::Double if PRINTS => {
-                self.array().map(|it| self.print(&text::double(f64::from_le_bytes(it))))?
+                self.take_array().map(|it| self.print(&text::double(f64::from_le_bytes(it))))?
             }
             Kind::Float => self.take(size_of::<f32>()).map(drop)?,
             Kind::Double => self.take(size_of::<f64>()).map(drop)?,
@@ -105,7 +105,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
     }
 
     fn record(&mut self, fields: &[Field], depth: usize) -> Result<(), AvroError> {
-        self.count(fields.len())?;
+        self.charge_values(fields.len())?;
         self.print(&'{');
         for (index, field) in fields.iter().enumerate() {
             if PRINTS {
@@ -119,7 +119,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
     }
 
     /// Walks an array or a map. A block with a negative count also states its size.
-    fn blocks(&mut self, of: TypeIndex, is_map: bool, depth: usize) -> Result<(), AvroError> {
+    fn blocks(&mut self, item_type: TypeIndex, is_map: bool, depth: usize) -> Result<(), AvroError> {
         self.print(if is_map { &'{' } else { &'[' });
         let mut comma = "";
         loop {
@@ -129,7 +129,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
             }
             let stated = if count < 0 { Some(self.long()?) } else { None };
             let count = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-            self.count(count)?;
+            self.charge_values(count)?;
             let before = self.rest.len();
             for _ in 0..count {
                 self.print(&std::mem::replace(&mut comma, ","));
@@ -137,7 +137,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
                     self.string()?;
                     self.print(&':');
                 }
-                self.value(of, depth)?;
+                self.value(item_type, depth)?;
             }
             let size = before - self.rest.len();
             if let Some(stated) = stated.filter(|stated| usize::try_from(*stated) != Ok(size)) {
@@ -149,7 +149,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
     }
 
     /// Charges fields or items to the limit of [`VALUES_PER_BYTE`].
-    fn count(&mut self, values: usize) -> Result<(), AvroError> {
+    fn charge_values(&mut self, values: usize) -> Result<(), AvroError> {
         let Some(left) = self.values_left.checked_sub(values) else {
             refuse!(
                 "The payload has too many values: over {FREE_VALUES}, and {VALUES_PER_BYTE} for each byte."
@@ -200,7 +200,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         let mut bits = 0;
         let mut shift = 0;
         loop {
-            let [byte] = self.array()?;
+            let [byte] = self.take_array()?;
             if shift == 63 && byte > 1 {
                 refuse!("A number is written with more bits than a long has.");
             }
@@ -212,7 +212,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         }
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], AvroError> {
+    fn take_array<const N: usize>(&mut self) -> Result<[u8; N], AvroError> {
         let (bytes, rest) = self.rest.split_first_chunk().ok_or_else(ends_early)?;
         self.rest = rest;
         Ok(*bytes)

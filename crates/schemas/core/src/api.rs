@@ -34,33 +34,39 @@ pub(crate) struct RequestContext<'a> {
     route: &'a Route,
     query: &'a Query,
     body: &'a [u8],
-    rights: &'a dyn Permissions,
+    permissions: &'a dyn Permissions,
     /// The log end offset before the request first read the state.
-    offset: i64,
+    expected_offset: i64,
     work: WorkBudget,
-    verdicts: RefCell<ReadableVersions>,
+    readable_versions: RefCell<ReadableVersions>,
 }
 
 impl<'a> RequestContext<'a> {
-    pub(crate) fn new(registry: &'a Registry, request: &'a Request, rights: &'a dyn Permissions) -> Self {
+    pub(crate) fn new(
+        registry: &'a Registry,
+        request: &'a Request,
+        permissions: &'a dyn Permissions,
+    ) -> Self {
         let Request { route, query, body } = request;
-        let offset = registry.end_offset();
+        let expected_offset = registry.end_offset();
         Self {
             registry,
             route,
             query,
             body,
-            rights,
-            offset,
+            permissions,
+            expected_offset,
             work: WorkBudget::default(),
-            verdicts: RefCell::default(),
+            readable_versions: RefCell::default(),
         }
     }
 
     pub(crate) fn try_fast_path(&self) -> Option<Response> {
         match *self.route {
-            Route::Fixed(fixed) => Some(Response::ok(self.fixed(fixed))),
-            Route::Schema(wanted, shape) => self.schema_quickly(wanted, shape).map(Response::ok),
+            Route::Fixed(fixed) => Some(Response::ok(self.static_response(fixed))),
+            Route::Schema(selector, response_format) => {
+                self.schema_on_fast_path(selector, response_format).map(Response::ok)
+            }
             _ => None,
         }
     }
@@ -69,12 +75,12 @@ impl<'a> RequestContext<'a> {
     /// may write return a [`Decision`].
     pub(crate) fn decide(&self, reservations: &IdReservations) -> ApiResult<Decision> {
         Ok(respond(match self.route {
-            Route::Fixed(fixed) => self.fixed(*fixed),
+            Route::Fixed(fixed) => self.static_response(*fixed),
             Route::Contexts => self.list_contexts(),
             Route::DeleteContext(context) => return self.delete_context(context),
             Route::Subjects => self.list_subjects(),
             Route::Schemas => self.list_schemas()?,
-            Route::Schema(wanted, shape) => self.schema(*wanted, *shape)?,
+            Route::Schema(selector, response_format) => self.schema(*selector, *response_format)?,
             Route::SubjectsOfId(id) => self.subjects_of_id(*id)?,
             Route::VersionsOfId(id) => self.versions_of_id(*id)?,
             Route::IdsOfGuid(guid) => self.ids_of_guid(*guid)?,
@@ -102,22 +108,21 @@ impl<'a> RequestContext<'a> {
         let versions = &self.versions(subject);
         Ok(respond(match action {
             Action::List => self.list_versions(subject, versions)?,
-            Action::Get(which, shape) => {
-                self.show(versions::select(subject, versions, which, self.query.deleted)?, shape)
-            }
-            Action::ReferencedBy(which) => {
-                self.referenced_by(versions::select(subject, versions, which, true)?)
+            Action::Get(selector, response_format) => self
+                .render(versions::select(subject, versions, selector, self.query.deleted)?, response_format),
+            Action::ReferencedBy(selector) => {
+                self.referenced_by(versions::select(subject, versions, selector, true)?)
             }
             Action::WithMetadata => self.with_metadata(subject, versions)?,
             Action::LookUp => self.look_up(subject, versions)?,
-            Action::Check(which) => self.check(subject, versions, which)?,
+            Action::Check(selector) => self.check_compatibility(subject, versions, selector)?,
             Action::Register => return self.register(subject, versions, reservations),
             Action::Delete => return self.delete_subject(subject, versions),
-            Action::DeleteVersion(which) => return self.delete_version(subject, versions, which),
+            Action::DeleteVersion(selector) => return self.delete_version(subject, versions, selector),
         }))
     }
 
-    fn fixed(&self, fixed: StaticRoute) -> String {
+    fn static_response(&self, fixed: StaticRoute) -> String {
         let settings = &self.registry.settings;
         match fixed {
             StaticRoute::Root => "{}".into(),
@@ -142,7 +147,7 @@ impl<'a> RequestContext<'a> {
     }
 
     /// Parses the request body as a JSON object.
-    fn members(&self) -> ApiResult<Members<'a>> {
+    fn body_members(&self) -> ApiResult<Members<'a>> {
         Members::parse(self.body).map_err(|error| {
             Code::BadRequest
                 .with_message(&format!("The body must be a JSON object: {:.200}.", error.to_string()))
@@ -170,7 +175,7 @@ impl<'a> RequestContext<'a> {
                 "This change needs more than {MAX_APPEND_BYTES} bytes in the topic. Make it smaller."
             )));
         }
-        Ok(Append { expected_offset: self.offset, records, response, audit, ..Append::default() })
+        Ok(Append { expected_offset: self.expected_offset, records, response, audit, ..Append::default() })
     }
 
     /// Returns the decision to append `records` and then respond with `body`.

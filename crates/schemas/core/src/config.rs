@@ -60,7 +60,7 @@ pub(crate) struct Config {
 
 impl Config {
     /// Reads the value of a record. An unreadable setting counts as absent.
-    pub(crate) fn stored(value: &[u8]) -> Self {
+    pub(crate) fn from_record(value: &[u8]) -> Self {
         let Ok(mut members) = Members::parse(value) else { return Self::default() };
         members.take_raw("subject");
         let mut text = |name| members.take::<String>(name).ok().flatten();
@@ -71,14 +71,14 @@ impl Config {
             group: text("compatibilityGroup"),
             normalize: members.take("normalize").ok().flatten(),
             checks: UNSUPPORTED_CHECKS.map(|name| members.take(name).ok().flatten()),
-            defaults: Contract::stored(&mut members, "defaultMetadata", "defaultRuleSet"),
-            overrides: Contract::stored(&mut members, "overrideMetadata", "overrideRuleSet"),
+            defaults: Contract::from_record(&mut members, "defaultMetadata", "defaultRuleSet"),
+            overrides: Contract::from_record(&mut members, "overrideMetadata", "overrideRuleSet"),
             unknown: members.rest(),
         }
     }
 
     /// Reads the body of a request.
-    pub(crate) fn requested(mut members: Members<'_>) -> ApiResult<Self> {
+    pub(crate) fn from_request(mut members: Members<'_>) -> ApiResult<Self> {
         let invalid = |message: String| Code::InvalidConfig.with_message(&message);
         let mut checks = [None; 2];
         for (name, check) in UNSUPPORTED_CHECKS.into_iter().zip(&mut checks) {
@@ -103,8 +103,8 @@ impl Config {
             normalize: members.take("normalize").map_err(invalid)?,
             group: members.take("compatibilityGroup").map_err(invalid)?,
             checks,
-            defaults: Contract::requested(&mut members, "defaultMetadata", "defaultRuleSet")?,
-            overrides: Contract::requested(&mut members, "overrideMetadata", "overrideRuleSet")?,
+            defaults: Contract::from_request(&mut members, "defaultMetadata", "defaultRuleSet")?,
+            overrides: Contract::from_request(&mut members, "overrideMetadata", "overrideRuleSet")?,
             unknown: None,
         })
     }
@@ -139,7 +139,7 @@ impl Config {
     }
 
     /// Returns the name of a check that is enabled but not implemented.
-    pub(crate) fn missing_check(&self) -> Option<&'static str> {
+    pub(crate) fn unsupported_check(&self) -> Option<&'static str> {
         UNSUPPORTED_CHECKS.into_iter().zip(self.checks).find(|(_, check)| *check == Some(true)).map(|it| it.0)
     }
 

@@ -29,13 +29,13 @@ pub(crate) struct Contract {
 
 impl Contract {
     /// Takes the metadata and the rule set from a record, without validating them.
-    pub(crate) fn stored(members: &mut Members<'_>, metadata: &str, rule_set: &str) -> Self {
+    pub(crate) fn from_record(members: &mut Members<'_>, metadata: &str, rule_set: &str) -> Self {
         let mut part = |name| members.take_raw(name).map(|json| object(json).map_or(json.into(), print));
         Self { metadata: part(metadata), rule_set: part(rule_set) }
     }
 
     /// Takes the metadata and the rule set from a request, and validates their structure.
-    pub(crate) fn requested(members: &mut Members<'_>, metadata: &str, rule_set: &str) -> ApiResult<Self> {
+    pub(crate) fn from_request(members: &mut Members<'_>, metadata: &str, rule_set: &str) -> ApiResult<Self> {
         let mut part = |name, code: Code, check: fn(&Value) -> Result<(), &'static str>| {
             let Some(json) = members.take_raw(name) else { return Ok(None) };
             let refuse = |rule| code.with_message(&format!("The field '{name}' is not valid. {rule}."));

@@ -74,7 +74,7 @@ impl ParsedSchema {
     }
 
     /// Tells whether this schema can read the data of `writer`.
-    pub(crate) fn reads(&self, writer: &Self, policy: Policy) -> Comparison {
+    pub(crate) fn can_read(&self, writer: &Self, policy: Policy) -> Comparison {
         match (&self.schema, &writer.schema) {
             (AnySchema::Avro(reader), AnySchema::Avro(writer)) => reader.can_read(writer, policy),
             (AnySchema::Json(reader), AnySchema::Json(writer)) => reader.can_read(writer, policy),

@@ -75,7 +75,7 @@ impl Query {
     }
 
     /// True if a list should include an entry, given whether the entry is soft-deleted.
-    pub(crate) fn lists(&self, is_deleted: bool) -> bool {
+    pub(crate) fn should_list(&self, is_deleted: bool) -> bool {
         if is_deleted { self.deleted || self.deleted_only } else { !self.deleted_only }
     }
 

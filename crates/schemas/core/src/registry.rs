@@ -71,8 +71,8 @@ impl Registry {
     ///
     /// It handles successful lookups by id or GUID, and requests that do not depend on the state. If it
     /// returns `None`, the driver catches up and calls [`decide`](Self::decide) on a blocking thread.
-    pub fn try_fast_path(&self, request: &Request, rights: &dyn Permissions) -> Option<Response> {
-        RequestContext::new(self, request, rights).try_fast_path()
+    pub fn try_fast_path(&self, request: &Request, permissions: &dyn Permissions) -> Option<Response> {
+        RequestContext::new(self, request, permissions).try_fast_path()
     }
 
     /// Handles any request without changing the state. This may spend seconds parsing and comparing schemas.
@@ -81,10 +81,10 @@ impl Registry {
     pub fn decide(
         &self,
         request: &Request,
-        rights: &dyn Permissions,
+        permissions: &dyn Permissions,
         reservations: &IdReservations,
     ) -> Decision {
-        match RequestContext::new(self, request, rights).decide(reservations) {
+        match RequestContext::new(self, request, permissions).decide(reservations) {
             Ok(Decision::Append(append)) => match reservation::check(reservations) {
                 Ok(()) => Decision::Append(self.state().next_maintenance(reservations).unwrap_or(append)),
                 Err(unreadable) => Decision::Respond(unreadable.into()),

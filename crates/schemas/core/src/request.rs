@@ -205,14 +205,20 @@ fn route(method: &str, path: &[&str], context: &str) -> ApiResult<Option<Route>>
         ("GET", ["subjects", s, "metadata"]) => on(s, Action::WithMetadata),
         ("GET", ["subjects", s, "versions"]) => on(s, Action::List),
         ("POST", ["subjects", s, "versions"]) => on(s, Action::Register),
-        ("GET", ["subjects", s, "versions", v]) => on(s, Action::Get(which(v)?, ResponseFormat::Object)),
-        ("DELETE", ["subjects", s, "versions", v]) => on(s, Action::DeleteVersion(which(v)?)),
-        ("GET", ["subjects", s, "versions", v, "schema"]) => {
-            on(s, Action::Get(which(v)?, ResponseFormat::Text))
+        ("GET", ["subjects", s, "versions", v]) => {
+            on(s, Action::Get(version_selector(v)?, ResponseFormat::Object))
         }
-        ("GET", ["subjects", s, "versions", v, "referencedby"]) => on(s, Action::ReferencedBy(which(v)?)),
+        ("DELETE", ["subjects", s, "versions", v]) => on(s, Action::DeleteVersion(version_selector(v)?)),
+        ("GET", ["subjects", s, "versions", v, "schema"]) => {
+            on(s, Action::Get(version_selector(v)?, ResponseFormat::Text))
+        }
+        ("GET", ["subjects", s, "versions", v, "referencedby"]) => {
+            on(s, Action::ReferencedBy(version_selector(v)?))
+        }
         ("POST", ["compatibility", "subjects", s, "versions"]) => on(s, Action::Check(None)),
-        ("POST", ["compatibility", "subjects", s, "versions", v]) => on(s, Action::Check(Some(which(v)?))),
+        ("POST", ["compatibility", "subjects", s, "versions", v]) => {
+            on(s, Action::Check(Some(version_selector(v)?)))
+        }
         (_, [setting @ ("config" | "mode"), scope @ ..]) if scope.len() <= 1 => {
             let verb = match method {
                 "GET" => Verb::Get,
@@ -246,7 +252,7 @@ fn context_name(text: &str) -> ApiResult<String> {
     Ok(format!(".{}", name.strip_prefix('.').unwrap_or(name)))
 }
 
-fn which(text: &str) -> ApiResult<VersionSelector> {
+fn version_selector(text: &str) -> ApiResult<VersionSelector> {
     match text.parse() {
         Ok(number @ 1..) => Ok(VersionSelector::Number(number)),
         Ok(-1) => Ok(VersionSelector::Latest),

@@ -28,7 +28,7 @@ pub(crate) fn check(reservations: &IdReservations) -> Result<(), UnreadableState
 /// empty one.
 pub(crate) fn of(reservations: &IdReservations, context: &str) -> IdReservation {
     let stored = RESERVATIONS.at(context).get(reservations).ok().flatten();
-    stored.map(|note| note.after_restores(skipped(reservations))).unwrap_or_default()
+    stored.map(|reservation| reservation.after_restores(skipped(reservations))).unwrap_or_default()
 }
 
 /// Prepares the write that replaces a context's reservation.

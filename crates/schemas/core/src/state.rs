@@ -19,7 +19,7 @@ use crate::{
 /// The version number of an id marker, the record that preserves a context's highest id (see
 /// [`maintenance`]). Other versions of the marker's subject are not treated as markers, because compaction
 /// could change which of them comes last.
-const MARK_VERSION: i32 = 1;
+const MARKER_VERSION: i32 = 1;
 /// Estimated memory overhead of a config, mode or context record, excluding its name and value.
 const VALUE_BYTES: usize = 160;
 
@@ -33,7 +33,7 @@ pub struct State {
     /// The JSON of configs, modes and contexts.
     values: BTreeMap<Key, Arc<[u8]>>,
     value_bytes: usize,
-    spellings: KeyEncodings,
+    key_encodings: KeyEncodings,
 }
 
 /// The size of a [`State`].
@@ -67,14 +67,14 @@ impl State {
         }
         // Remove the earlier value even if the new one is unreadable, because compaction would remove it too.
         if self.remove(&key) {
-            self.spellings.make_explicit(&key);
+            self.key_encodings.make_explicit(&key);
         }
-        let Some(value) = value else { return self.spellings.remove(key, bytes) };
+        let Some(value) = value else { return self.key_encodings.remove(key, bytes) };
         let is_read = self.put(&key, timestamp, value).is_some();
         self.skipped_records += u64::from(!is_read);
         let has_version =
             is_read && key.kind == Kind::Schema && subject::split(&key.name).1 != ID_MARKER_SUBJECT;
-        self.spellings.add(key, bytes, has_version);
+        self.key_encodings.add(key, bytes, has_version);
     }
 
     /// Advances the end offset past offsets that have no record to apply, such as those of a control batch.
@@ -90,7 +90,7 @@ impl State {
     /// Returns the counts and the memory.
     pub fn stats(&self) -> Stats {
         let stats = self.versions.stats();
-        let bytes = stats.bytes + self.value_bytes + self.spellings.bytes();
+        let bytes = stats.bytes + self.value_bytes + self.key_encodings.bytes();
         Stats { bytes, skipped_records: self.skipped_records, ..stats }
     }
 
@@ -102,7 +102,7 @@ impl State {
     /// Returns a tombstone for each encoding of this key that has a value in the log.
     pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
         let has_version = key.kind == Kind::Schema && self.versions.get(&key.name, key.version).is_some();
-        self.spellings.tombstones(key, has_version)
+        self.key_encodings.tombstones(key, has_version)
     }
 
     /// Removes the value of a key. True if that was a version.
@@ -113,8 +113,8 @@ impl State {
             }
             return false;
         }
-        if let ((context, ID_MARKER_SUBJECT), MARK_VERSION) = (subject::split(&key.name), key.version) {
-            self.versions.set_mark(context, 0);
+        if let ((context, ID_MARKER_SUBJECT), MARKER_VERSION) = (subject::split(&key.name), key.version) {
+            self.versions.set_marker_id(context, 0);
         }
         self.versions.remove(&key.name, key.version)
     }
@@ -131,8 +131,8 @@ impl State {
                 self.versions.raise_highest_id(context, id);
                 if name != ID_MARKER_SUBJECT {
                     self.versions.insert(Version::read(key, id, timestamp, members)?);
-                } else if key.version == MARK_VERSION {
-                    self.versions.set_mark(context, id);
+                } else if key.version == MARKER_VERSION {
+                    self.versions.set_marker_id(context, id);
                 }
             }
             Kind::Config | Kind::Mode | Kind::Context => {
@@ -152,8 +152,8 @@ impl State {
         let deleted = self.versions.in_scope(scope).filter(|version| version.is_deleted);
         for key in deleted.map(|version| version.key()).collect::<Vec<_>>() {
             self.versions.remove(&key.name, key.version);
-            self.spellings.make_explicit(&key);
-            self.spellings.mark_deleted(key);
+            self.key_encodings.make_explicit(&key);
+            self.key_encodings.mark_deleted(key);
         }
     }
 }

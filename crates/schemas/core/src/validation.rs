@@ -25,7 +25,7 @@ use crate::Registry;
 
 /// Maximum number of lookup results that a batch caches, for keys and for values each. A full cache is
 /// cleared.
-const MAX_KNOWN: usize = 64;
+const MAX_CACHED_LOOKUPS: usize = 64;
 /// The compression ratio that an estimate of the work assumes.
 const ASSUMED_RATIO: usize = 4;
 
@@ -53,17 +53,17 @@ pub struct Validation<'a> {
     fields: [Option<Field>; 2],
     budget: Budget,
     stop: Option<Stop>,
-    findings: ValidationResults,
+    results: ValidationResults,
     index_buffer: Indexes,
 }
 
 /// The validation state for either the keys or the values of a batch.
 struct Field {
     is_key: bool,
-    rules: FieldValidation,
+    settings: FieldValidation,
     /// The most recent schema id that makes a record valid without a check of its payload.
-    last_good: Option<SchemaId>,
-    known: Vec<LookupResult>,
+    last_valid_id: Option<SchemaId>,
+    lookups: Vec<LookupResult>,
 }
 
 impl<'a> Validation<'a> {
@@ -73,23 +73,25 @@ impl<'a> Validation<'a> {
         registry: Option<&'a Registry>,
         freshness: Freshness,
         topic: &'a str,
-        rules: &'a SchemaValidation,
+        settings: &'a SchemaValidation,
         batch_bytes: usize,
     ) -> Self {
-        let field = |is_key, rules| Some(Field { is_key, rules: rules?, last_good: None, known: Vec::new() });
+        let field = |is_key, settings| {
+            Some(Field { is_key, settings: settings?, last_valid_id: None, lookups: Vec::new() })
+        };
         Self {
-            lookup: Lookup { registry, freshness, topic, rules },
-            fields: [field(true, rules.key), field(false, rules.value)],
+            lookup: Lookup { registry, freshness, topic, settings },
+            fields: [field(true, settings.key), field(false, settings.value)],
             budget: Budget::new(false),
             stop: None,
-            findings: ValidationResults::new(if rules.refuses { batch_bytes } else { 0 }),
+            results: ValidationResults::new(if settings.refuses { batch_bytes } else { 0 }),
             index_buffer: [0; MAX_DEPTH],
         }
     }
 
     /// Returns the results of the last pass, or `None` if that pass did not reach a final result.
-    pub fn findings(&self) -> Option<&ValidationResults> {
-        self.findings.are_final.then_some(&self.findings)
+    pub fn results(&self) -> Option<&ValidationResults> {
+        self.results.are_final.then_some(&self.results)
     }
 
     /// True if the last pass hit a work or memory limit even though it was a long pass.
@@ -105,38 +107,40 @@ impl<'a> Validation<'a> {
             let name = if field.is_key { KEY_HEADER } else { VALUE_HEADER };
             let header = record.headers.filter(|header| header.key == name).last().and_then(|it| it.value);
             let Some(envelope) = Envelope::split(header, data) else {
-                self.findings.invalid(field.noun(), InvalidReason::NoId, &NO_ID);
+                self.results.record_invalid(field.noun(), InvalidReason::NoId, &NO_ID);
                 return Ok(());
             };
-            if field.last_good == Some(envelope.id) {
+            if field.last_valid_id == Some(envelope.id) {
                 continue;
             }
             let noun = field.noun();
-            let known = field.find(&envelope, &self.lookup, &mut self.index_buffer, &mut self.budget)?;
-            let schema = match &known.verdict {
+            let lookup_result =
+                field.find(&envelope, &self.lookup, &mut self.index_buffer, &mut self.budget)?;
+            let schema = match &lookup_result.outcome {
                 Ok(None) => continue,
                 Ok(Some(schema)) => schema,
                 Err(None) => {
-                    self.findings.unchecked += 1;
+                    self.results.unchecked += 1;
                     return Ok(());
                 }
                 Err(Some((reason, text))) => {
-                    self.findings.invalid(noun, *reason, text);
+                    self.results.record_invalid(noun, *reason, text);
                     return Ok(());
                 }
             };
-            let message = if known.has_indexes { envelope.message(&mut self.index_buffer) } else { None };
+            let message =
+                if lookup_result.has_indexes { envelope.message(&mut self.index_buffer) } else { None };
             let (message, payload) = message.unwrap_or((&[], envelope.payload));
             self.budget.take(RECORD_STEPS + payload.len())?;
             let (checked, steps) = count_steps(|| schema.check(message, payload));
             self.budget.take(steps)?;
             if let Err(error) = checked {
-                let text = format_args!("does not fit the schema {}. {:.300}", known.name(), error.0);
-                self.findings.invalid(noun, InvalidReason::Payload, &text);
+                let text = format_args!("does not fit the schema {}. {:.300}", lookup_result.name(), error.0);
+                self.results.record_invalid(noun, InvalidReason::Payload, &text);
                 return Ok(());
             }
         }
-        self.findings.valid += 1;
+        self.results.valid += 1;
         Ok(())
     }
 }
@@ -151,32 +155,38 @@ impl Field {
         &mut self,
         envelope: &Envelope<'_>,
         lookup: &Lookup<'_>,
-        room: &mut Indexes,
+        index_buffer: &mut Indexes,
         budget: &mut Budget,
     ) -> Result<&LookupResult, Stop> {
-        let has_indexes =
-            self.known.iter().find(|known| known.id == envelope.id).is_some_and(|it| it.has_indexes);
-        let indexes = if has_indexes { envelope.message(room).map(|(indexes, _)| indexes) } else { None };
-        let found = self.known.iter().position(|it| it.id == envelope.id && it.indexes.as_deref() == indexes);
-        budget.take(found.unwrap_or(self.known.len()))?;
-        let known = match found {
-            Some(at) => &self.known[at],
+        let has_indexes = self
+            .lookups
+            .iter()
+            .find(|lookup_result| lookup_result.id == envelope.id)
+            .is_some_and(|it| it.has_indexes);
+        let indexes =
+            if has_indexes { envelope.message(index_buffer).map(|(indexes, _)| indexes) } else { None };
+        let position =
+            self.lookups.iter().position(|it| it.id == envelope.id && it.indexes.as_deref() == indexes);
+        budget.take(position.unwrap_or(self.lookups.len()))?;
+        let lookup_result = match position {
+            Some(at) => &self.lookups[at],
             None => {
-                let known = lookup.find(self.noun(), self.rules, envelope, room, budget)?;
+                let lookup_result =
+                    lookup.find(self.noun(), self.settings, envelope, index_buffer, budget)?;
                 // Limit the memory of these parsed schemas, because nothing else accounts for them once they
                 // are evicted from the shared cache.
-                let held: usize = self.known.iter().map(LookupResult::bytes).sum();
-                if self.known.len() == MAX_KNOWN || held > lookup.max_held_bytes() {
-                    self.known.clear();
+                let held_bytes: usize = self.lookups.iter().map(LookupResult::bytes).sum();
+                if self.lookups.len() == MAX_CACHED_LOOKUPS || held_bytes > lookup.max_held_bytes() {
+                    self.lookups.clear();
                 }
-                self.known.push(known);
-                &self.known[self.known.len() - 1]
+                self.lookups.push(lookup_result);
+                &self.lookups[self.lookups.len() - 1]
             }
         };
-        if !known.has_indexes && matches!(known.verdict, Ok(None)) {
-            self.last_good = Some(envelope.id);
+        if !lookup_result.has_indexes && matches!(lookup_result.outcome, Ok(None)) {
+            self.last_valid_id = Some(envelope.id);
         }
-        Ok(known)
+        Ok(lookup_result)
     }
 }
 
@@ -184,7 +194,7 @@ impl Inspector for Validation<'_> {
     fn expects_long_work(&self, header: &BatchHeader) -> bool {
         let ratio = if header.compression() == Ok(Codec::None) { 1 } else { ASSUMED_RATIO };
         let records = usize::try_from(header.records_count).unwrap_or(0);
-        self.fields.iter().flatten().any(|field| field.rules.checks_payload)
+        self.fields.iter().flatten().any(|field| field.settings.checks_payload)
             && header
                 .size_in_bytes()
                 .saturating_mul(ratio)
@@ -195,10 +205,10 @@ impl Inspector for Validation<'_> {
     fn begin(&mut self, may_take_long: bool) {
         self.budget = Budget::new(may_take_long);
         self.stop = None;
-        self.findings.clear();
+        self.results.clear();
         // Clear the lookup results, so that a quick pass cannot reuse a schema whose payloads may only be
         // checked in a long pass.
-        self.fields.iter_mut().flatten().for_each(|field| field.known.clear());
+        self.fields.iter_mut().flatten().for_each(|field| field.lookups.clear());
     }
 
     fn record(&mut self, record: Option<&RecordView<'_>>) {
@@ -208,14 +218,14 @@ impl Inspector for Validation<'_> {
                 Ok(()) => return,
                 Err(stop) => self.stop = Some(stop),
             },
-            None if self.lookup.rules.refuses => self.stop = Some(Stop::TooMuchWork),
+            None if self.lookup.settings.refuses => self.stop = Some(Stop::TooMuchWork),
             None => {}
         }
-        self.findings.unchecked += 1;
+        self.results.unchecked += 1;
     }
 
     fn end(&mut self) -> Result<(), BatchRejection> {
-        let refuses = self.lookup.rules.refuses;
+        let refuses = self.lookup.settings.refuses;
         let (code, message) = match self.stop {
             Some(Stop::CatchUp) => (ErrorCode::OPERATION_NOT_ATTEMPTED, "the batch waits for the registry"),
             Some(Stop::NoCopy) => (ErrorCode::NOT_ENOUGH_REPLICAS, "the schemas cannot be read"),
@@ -223,10 +233,10 @@ impl Inspector for Validation<'_> {
                 (ErrorCode::MESSAGE_TOO_LARGE, "the check of schemas needs too much work")
             }
             Some(Stop::TooMuchWork) | None => {
-                self.findings.are_final = true;
-                return if refuses { self.findings.verdict() } else { Ok(()) };
+                self.results.are_final = true;
+                return if refuses { self.results.reject_if_invalid() } else { Ok(()) };
             }
         };
-        Err(BatchRejection { code, message: message.into(), record_errors: Vec::new(), defect: None })
+        Err(BatchRejection { code, message: message.into(), record_errors: Vec::new(), cause: None })
     }
 }

@@ -56,7 +56,7 @@ impl Version {
             format.as_deref().unwrap_or(AVRO),
             unquoted(value.take_raw("schema")?)?,
             value.take("references").ok()?.unwrap_or_default(),
-            Contract::stored(&mut value, "metadata", "ruleSet"),
+            Contract::from_record(&mut value, "metadata", "ruleSet"),
         );
         let is_deleted = value.take("deleted").ok()?.unwrap_or(false);
         let version = Self::new(&key.name, key.version, id, Arc::new(content));
@@ -73,7 +73,7 @@ impl Version {
 
     /// Returns the record that stores this version as live or as soft-deleted.
     pub(crate) fn record(&self, is_deleted: bool) -> Record {
-        let mut value = self.head();
+        let mut value = self.identity_members();
         if self.content.format != AVRO {
             value = value.text("schemaType", &self.content.format);
         }
@@ -85,21 +85,21 @@ impl Version {
     }
 
     /// Returns the response body for a registration.
-    pub(crate) fn registered(&self) -> String {
+    pub(crate) fn registration_response(&self) -> String {
         self.body(Object::new().raw("id", &self.id).raw("version", &self.number), &self.content.text).end()
     }
 
     /// Returns the response body for a read. `text` is the schema in the requested form.
-    pub(crate) fn shown(&self, text: &str) -> Object {
-        self.body(self.head(), text).raw("ts", &self.timestamp).raw("deleted", &self.is_deleted)
+    pub(crate) fn read_response(&self, text: &str) -> Object {
+        self.body(self.identity_members(), text).raw("ts", &self.timestamp).raw("deleted", &self.is_deleted)
     }
 
-    fn head(&self) -> Object {
+    fn identity_members(&self) -> Object {
         Object::new().text("subject", &self.subject).raw("version", &self.number).raw("id", &self.id)
     }
 
-    fn body(&self, head: Object, text: &str) -> Object {
-        let head = head.raw("guid", &format_args!("\"{}\"", self.content.guid));
-        self.content.write(head.text("schemaType", &self.content.format), text)
+    fn body(&self, object: Object, text: &str) -> Object {
+        let object = object.raw("guid", &format_args!("\"{}\"", self.content.guid));
+        self.content.write(object.text("schemaType", &self.content.format), text)
     }
 }

@@ -31,7 +31,7 @@ pub(crate) fn sign(keyword: &str) -> f64 {
 
 /// Returns the bounds that a subschema sets for values of this kind: on the value for numbers, otherwise on
 /// the length.
-pub(crate) fn bounds(part: Subschema<'_>, kind: Kind) -> impl Iterator<Item = (&'static str, f64)> {
+pub(crate) fn bounds(subschema: Subschema<'_>, kind: Kind) -> impl Iterator<Item = (&'static str, f64)> {
     let keywords: &[&str] = match kind {
         Kind::Null | Kind::Boolean => &[],
         Kind::Integer | Kind::Fraction => &["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"],
@@ -39,10 +39,15 @@ pub(crate) fn bounds(part: Subschema<'_>, kind: Kind) -> impl Iterator<Item = (&
         Kind::Array => &["minItems", "maxItems"],
         Kind::Object => &["minProperties", "maxProperties"],
     };
-    keywords.iter().filter_map(move |keyword| Some((*keyword, *part.rules.limits.get(keyword)?)))
+    keywords.iter().filter_map(move |keyword| Some((*keyword, *subschema.rules.limits.get(keyword)?)))
 }
 
 /// Returns a bound of the subschema that this number or length violates.
-pub(crate) fn violated_bound(part: Subschema<'_>, kind: Kind, measure: f64) -> Option<(&'static str, f64)> {
-    bounds(part, kind).find(|(keyword, n)| Bound::inclusive(measure * sign(keyword)) < Bound::of(keyword, *n))
+pub(crate) fn violated_bound(
+    subschema: Subschema<'_>,
+    kind: Kind,
+    measure: f64,
+) -> Option<(&'static str, f64)> {
+    bounds(subschema, kind)
+        .find(|(keyword, n)| Bound::inclusive(measure * sign(keyword)) < Bound::of(keyword, *n))
 }

@@ -45,7 +45,7 @@ pub(crate) fn check(graph: &Graph, payload: &PayloadValue<'_>, bytes: usize) -> 
     let steps =
         StepBudget::new(MAX_STEPS.min(STEPS_PER_BYTE.saturating_mul(bytes).saturating_add(BASE_STEPS)));
     let mut check = Check { steps, matcher: Matcher::default(), depth: 0, guesses: 0 };
-    check.visit(graph.part(0), payload, &mut []).map_err(|failure| failure.explain())
+    check.visit(graph.subschema(0), payload, &mut []).map_err(|failure| failure.explain())
 }
 
 /// The result of a subschema whose failure does not end the check.
@@ -69,28 +69,33 @@ struct Check {
 }
 
 impl<'a> Check {
-    fn take(&mut self, steps: usize) -> Outcome<'a> {
-        self.steps.take(steps).or_else(|_| Rule::Work.broken())
+    fn charge_steps(&mut self, steps: usize) -> Outcome<'a> {
+        self.steps.take(steps).or_else(|_| Rule::Work.fail())
     }
 
     /// Checks a value against a subschema, including all subschemas within it.
-    fn visit(&mut self, part: Subschema<'a>, value: &'a PayloadValue<'a>, seen: &mut [bool]) -> Outcome<'a> {
+    fn visit(
+        &mut self,
+        subschema: Subschema<'a>,
+        value: &'a PayloadValue<'a>,
+        seen: &mut [bool],
+    ) -> Outcome<'a> {
         if self.depth == MAX_NESTING {
-            return Rule::Nesting.broken();
+            return Rule::Nesting.fail();
         }
-        self.rules(part, value)?;
-        if part.edges.is_empty() {
+        self.check_rules(subschema, value)?;
+        if subschema.edges.is_empty() {
             return Ok(());
         }
         self.depth += 1;
         let outcome = match value {
             PayloadValue::Array(_) => {
-                self.apply_with_unevaluated(part, Keyword::UnevaluatedItems, value, seen)
+                self.apply_with_unevaluated(subschema, Keyword::UnevaluatedItems, value, seen)
             }
             PayloadValue::Object(_) => {
-                self.apply_with_unevaluated(part, Keyword::UnevaluatedProperties, value, seen)
+                self.apply_with_unevaluated(subschema, Keyword::UnevaluatedProperties, value, seen)
             }
-            _ => self.in_place(part, value, seen),
+            _ => self.in_place(subschema, value, seen),
         };
         self.depth -= 1;
         outcome
@@ -99,14 +104,14 @@ impl<'a> Check {
     /// Visits a subschema that may fail. Only a success changes `seen`.
     fn attempt(
         &mut self,
-        part: Subschema<'a>,
+        subschema: Subschema<'a>,
         value: &'a PayloadValue<'a>,
         seen: &mut [bool],
     ) -> Outcome<'a, MatchResult<'a>> {
-        self.take(seen.len())?;
+        self.charge_steps(seen.len())?;
         let mut own = vec![false; seen.len()];
         let guesses = self.guesses;
-        match self.visit(part, value, &mut own) {
+        match self.visit(subschema, value, &mut own) {
             Ok(()) => {
                 seen.iter_mut().zip(own).for_each(|(seen, own)| *seen |= own);
                 Ok(if self.guesses == guesses { MatchResult::Fits } else { MatchResult::MayFit })
@@ -120,45 +125,45 @@ impl<'a> Check {
     }
 
     /// Checks the keywords without subschemas.
-    fn rules(&mut self, part: Subschema<'a>, value: &'a PayloadValue<'a>) -> Outcome<'a> {
-        let rules = &part.node().rules;
+    fn check_rules(&mut self, subschema: Subschema<'a>, value: &'a PayloadValue<'a>) -> Outcome<'a> {
+        let rules = &subschema.node().rules;
         let kind = value.kind();
-        self.take(VISIT_STEPS)?;
+        self.charge_steps(VISIT_STEPS)?;
         if !rules.kinds.has(kind) {
-            return Rule::Type(rules.kinds, kind).broken();
+            return Rule::Type(rules.kinds, kind).fail();
         }
-        self.take(part.weight + rules.limits.len() + value.text().len() / BYTES_PER_STEP)?;
+        self.charge_steps(subschema.weight + rules.limits.len() + value.text().len() / BYTES_PER_STEP)?;
         if rules.values.as_ref().is_some_and(|values| !values.values().any(|other| value.equals(other))) {
-            return Rule::Values.broken();
+            return Rule::Values.fail();
         }
         if !rules.limits.is_empty()
-            && let Some((keyword, bound)) = bounds::violated_bound(part, kind, value.measure())
+            && let Some((keyword, bound)) = bounds::violated_bound(subschema, kind, value.measure())
         {
             if bound.abs() < FIRST_ROUNDED || bound != value.measure() {
-                return Rule::Bound(keyword, bound, value.measure()).broken();
+                return Rule::Bound(keyword, bound, value.measure()).fail();
             }
             self.guesses += 1;
         }
         match value {
             PayloadValue::Number(number) => {
                 let Some(&divisor) = rules.limits.get("multipleOf") else { return Ok(()) };
-                self.take(DIVISION_STEPS)?;
+                self.charge_steps(DIVISION_STEPS)?;
                 let whole = number.as_i128().map(|whole| is_multiple(whole, divisor));
                 if !whole.unwrap_or_else(|| is_multiple(float(number), divisor)) {
-                    return Rule::Multiple(divisor, number).broken();
+                    return Rule::Multiple(divisor, number).fail();
                 }
             }
             PayloadValue::String(text) => {
                 if let Some(pattern) = &rules.pattern
-                    && self.matches(part, pattern, text)? == Some(false)
+                    && self.matches(subschema, pattern, text)? == Some(false)
                 {
-                    return Rule::Pattern(pattern).broken();
+                    return Rule::Pattern(pattern).fail();
                 }
             }
             PayloadValue::Array(items) if rules.unique => self.unique(items)?,
             PayloadValue::Object(_) => {
                 if let Some(name) = rules.required.iter().find(|name| value.get(name).is_none()) {
-                    return Rule::Required(name).broken();
+                    return Rule::Required(name).fail();
                 }
             }
             _ => {}
@@ -168,12 +173,12 @@ impl<'a> Check {
 
     /// Matches a pattern of `owner`. If the pattern is unchecked, it counts a guess, and returns `None`.
     fn matches(&mut self, owner: Subschema<'a>, pattern: &str, text: &str) -> Outcome<'a, Option<bool>> {
-        self.take(1 + pattern.len() / BYTES_PER_STEP)?;
+        self.charge_steps(1 + pattern.len() / BYTES_PER_STEP)?;
         let Some(pattern) = owner.graph.patterns.get(pattern) else {
             self.guesses += 1;
             return Ok(None);
         };
-        self.take(self.matcher.steps(pattern, text))?;
+        self.charge_steps(self.matcher.steps(pattern, text))?;
         Ok(Some(self.matcher.is_match(pattern, text)))
     }
 
@@ -181,36 +186,38 @@ impl<'a> Check {
     /// members.
     fn in_place(
         &mut self,
-        part: Subschema<'a>,
+        subschema: Subschema<'a>,
         value: &'a PayloadValue<'a>,
         seen: &mut [bool],
     ) -> Outcome<'a> {
-        for edges in part.node().in_place().chunk_by(|a, b| a.role == b.role) {
-            self.take(edges.len())?;
-            let first = part.at(&edges[0]);
+        for edges in subschema.node().in_place().chunk_by(|a, b| a.keyword == b.keyword) {
+            self.charge_steps(edges.len())?;
+            let first = subschema.at(&edges[0]);
             // `then` and `else` are handled with their `if`. The last arm covers `allOf` and the
             // dependencies, which apply only if the value has their property.
-            match edges[0].role {
-                role @ (Keyword::AnyOf | Keyword::OneOf) => self.branches(part, role, value, seen)?,
+            match edges[0].keyword {
+                keyword @ (Keyword::AnyOf | Keyword::OneOf) => {
+                    self.branches(subschema, keyword, value, seen)?
+                }
                 Keyword::Not => {
                     if matches!(self.attempt(first, value, &mut [])?, MatchResult::Fits) {
-                        return Rule::Not.broken();
+                        return Rule::Not.fail();
                     }
                 }
                 Keyword::If => {
                     let next = match self.attempt(first, value, seen)? {
-                        MatchResult::Fits => part.child(Keyword::Then),
+                        MatchResult::Fits => subschema.child(Keyword::Then),
                         MatchResult::MayFit => None,
-                        MatchResult::Fails(_) => part.child(Keyword::Else),
+                        MatchResult::Fails(_) => subschema.child(Keyword::Else),
                     };
                     next.map_or(Ok(()), |next| self.visit(next, value, seen))?;
                 }
                 Keyword::Then | Keyword::Else => {}
-                role => {
+                keyword => {
                     for edge in edges {
-                        self.take(edge.name.len() / BYTES_PER_STEP)?;
-                        if role == Keyword::AllOf || value.get(&edge.name).is_some() {
-                            self.visit(part.at(edge), value, seen)?;
+                        self.charge_steps(edge.name.len() / BYTES_PER_STEP)?;
+                        if keyword == Keyword::AllOf || value.get(&edge.name).is_some() {
+                            self.visit(subschema.at(edge), value, seen)?;
                         }
                     }
                 }
@@ -223,20 +230,20 @@ impl<'a> Check {
     /// type.
     fn branches(
         &mut self,
-        part: Subschema<'a>,
-        role: Keyword,
+        subschema: Subschema<'a>,
+        keyword: Keyword,
         value: &'a PayloadValue<'a>,
         seen: &mut [bool],
     ) -> Outcome<'a> {
         let mut reason: Option<Box<Failure<'a>>> = None;
-        let mut sure = None;
+        let mut certain_branch = None;
         let mut may_fit = false;
-        for (index, edge) in part.edges(role).iter().enumerate() {
-            match self.attempt(part.at(edge), value, seen)? {
-                MatchResult::Fits if role == Keyword::AnyOf && seen.is_empty() => return Ok(()),
-                MatchResult::Fits if role == Keyword::OneOf => {
-                    if let Some(earlier) = sure.replace(index) {
-                        return Rule::OneOf(earlier, index).broken();
+        for (index, edge) in subschema.edges(keyword).iter().enumerate() {
+            match self.attempt(subschema.at(edge), value, seen)? {
+                MatchResult::Fits if keyword == Keyword::AnyOf && seen.is_empty() => return Ok(()),
+                MatchResult::Fits if keyword == Keyword::OneOf => {
+                    if let Some(earlier) = certain_branch.replace(index) {
+                        return Rule::OneOf(earlier, index).fail();
                     }
                 }
                 MatchResult::Fits | MatchResult::MayFit => may_fit = true,
@@ -247,6 +254,6 @@ impl<'a> Check {
                 }
             }
         }
-        if sure.is_some() || may_fit { Ok(()) } else { reason.map_or(Ok(()), Err) }
+        if certain_branch.is_some() || may_fit { Ok(()) } else { reason.map_or(Ok(()), Err) }
     }
 }

@@ -47,7 +47,9 @@ pub(crate) fn compare(reader: &Graph, writer: &Graph, policy: Policy, steps: usi
         sameness: HashMap::new(),
         result: Comparison::default(),
     };
-    let outcome = comparer.covers(reader.part(0), vec![writer.part(0)], "").and_then(|()| comparer.finish());
+    let outcome = comparer
+        .add_claim(reader.subschema(0), vec![writer.subschema(0)], "")
+        .and_then(|()| comparer.prove_waiting_claims());
     if outcome == Err(Stop::TooMuchWork) {
         let problem = "The comparison of the reader's schema with the writer's schema needs too much work. \
                        Simplify the schemas, or set the compatibility to NONE for this change.";
@@ -107,7 +109,7 @@ struct Comparer<'a> {
 }
 
 impl<'a> Comparer<'a> {
-    fn take(&mut self, steps: usize) -> Outcome {
+    fn charge_steps(&mut self, steps: usize) -> Outcome {
         self.steps.take(steps).map_err(|_| Stop::TooMuchWork)
     }
 
@@ -120,8 +122,8 @@ impl<'a> Comparer<'a> {
     }
 
     /// Reports an incompatibility at the current path. Within an attempt, it only makes that attempt fail.
-    fn problem(&mut self, finding: &str) -> Outcome {
-        self.take(PAIR_STEPS)?;
+    fn report_problem(&mut self, finding: &str) -> Outcome {
+        self.charge_steps(PAIR_STEPS)?;
         if self.mode != Mode::Report {
             return Err(Stop::Mismatch);
         }
@@ -135,7 +137,7 @@ impl<'a> Comparer<'a> {
     /// Accepts a change with a warning, because Confluent Schema Registry accepts it although some old data
     /// may not match.
     fn accept_with_warning(&mut self, finding: &str) -> Outcome {
-        self.take(PAIR_STEPS)?;
+        self.charge_steps(PAIR_STEPS)?;
         if self.mode == Mode::Exact {
             return Err(Stop::Mismatch);
         }
@@ -147,12 +149,15 @@ impl<'a> Comparer<'a> {
     }
 
     fn key(&self, reader: Subschema<'a>, writer: &[Subschema<'a>]) -> ClaimKey {
-        (writer.iter().chain([&reader]).map(|part| part.identity()).collect(), self.mode == Mode::Exact)
+        (
+            writer.iter().chain([&reader]).map(|subschema| subschema.identity()).collect(),
+            self.mode == Mode::Exact,
+        )
     }
 
     /// Adds a claim about the value at `step`, which is a name or an index within the current value.
-    fn covers(&mut self, reader: Subschema<'a>, writer: Vec<Subschema<'a>>, step: &str) -> Outcome {
-        self.take(PAIR_STEPS + writer.len())?;
+    fn add_claim(&mut self, reader: Subschema<'a>, writer: Vec<Subschema<'a>>, step: &str) -> Outcome {
+        self.charge_steps(PAIR_STEPS + writer.len())?;
         let key = self.key(reader, &writer);
         if reader.accepts_all() || self.assumed.contains(&key) || self.has_same(reader, &writer)? {
             return Ok(());
@@ -169,10 +174,11 @@ impl<'a> Comparer<'a> {
     }
 
     /// Proves the waiting claims, and those that they add.
-    fn finish(&mut self) -> Outcome {
+    fn prove_waiting_claims(&mut self) -> Outcome {
         while let Some(Claim { reader, writer, path }) = self.waiting.pop_front() {
             self.path = path;
-            let outcome = self.cases(&writer, None)?.iter().try_for_each(|case| self.accepts(reader, case));
+            let outcome =
+                self.cases(&writer, None)?.iter().try_for_each(|case| self.prove_accepts(reader, case));
             if outcome == Err(Stop::Mismatch) {
                 self.failed.insert(self.key(reader, &writer));
             }
@@ -184,14 +190,14 @@ impl<'a> Comparer<'a> {
     /// True if `proof` and all the claims that it adds hold. A failed attempt rolls back its assumptions and
     /// warnings.
     fn attempt(&mut self, mode: Mode, proof: &dyn Fn(&mut Self) -> Outcome) -> Outcome<bool> {
-        self.take(PAIR_STEPS)?;
+        self.charge_steps(PAIR_STEPS)?;
         let outer_mode = self.mode;
         let outer_path = self.path.clone();
         let outer_waiting = std::mem::take(&mut self.waiting);
         let assumed = self.assumed_in_order.len();
         let warnings = self.result.warnings.len();
         self.mode = if outer_mode == Mode::Exact { Mode::Exact } else { mode };
-        let outcome = proof(self).and_then(|()| self.finish());
+        let outcome = proof(self).and_then(|()| self.prove_waiting_claims());
         self.mode = outer_mode;
         self.path = outer_path;
         self.waiting = outer_waiting;
@@ -208,7 +214,7 @@ impl<'a> Comparer<'a> {
     /// Runs `work` one nesting level deeper. All recursion goes through this function, which limits its
     /// depth.
     fn nested<T>(&mut self, work: impl FnOnce(&mut Self) -> Outcome<T>) -> Outcome<T> {
-        self.take(1)?;
+        self.charge_steps(1)?;
         if self.nesting == MAX_NESTING {
             return Err(Stop::TooMuchWork);
         }
@@ -219,14 +225,14 @@ impl<'a> Comparer<'a> {
     }
 
     /// Proves that `reader` accepts all values of a case.
-    fn accepts(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
-        if self.has_same(reader, &case.parts)? {
+    fn prove_accepts(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
+        if self.has_same(reader, &case.subschemas)? {
             return Ok(());
         }
         if !reader.rules.kinds.has(case.kind) {
             let name =
                 if reader.rules.kinds.has(Kind::Integer) { case.kind.name() } else { case.type_name() };
-            return self.problem(&format!(
+            return self.report_problem(&format!(
                 "the writer's schema allows the type {name}, but the reader's schema does not"
             ));
         }
@@ -237,7 +243,10 @@ impl<'a> Comparer<'a> {
                 Kind::Object => this.object(reader, case)?,
                 _ => {}
             }
-            reader.edges(Keyword::AllOf).iter().try_for_each(|edge| this.accepts(reader.at(edge), case))?;
+            reader
+                .edges(Keyword::AllOf)
+                .iter()
+                .try_for_each(|edge| this.prove_accepts(reader.at(edge), case))?;
             this.choice(reader, Keyword::AnyOf, case)?;
             this.choice(reader, Keyword::OneOf, case)?;
             this.negation(reader, case)?;
@@ -246,8 +255,13 @@ impl<'a> Comparer<'a> {
     }
 
     /// Proves that `reader` accepts those values of a case that also match all subschemas in `more`.
-    fn accepts_within(&mut self, reader: Subschema<'a>, case: &Case<'a>, more: &[Subschema<'a>]) -> Outcome {
-        let cases = self.cases(&[&case.parts, more].concat(), Some(case))?;
-        cases.iter().try_for_each(|case| self.accepts(reader, case))
+    fn prove_accepts_within(
+        &mut self,
+        reader: Subschema<'a>,
+        case: &Case<'a>,
+        more: &[Subschema<'a>],
+    ) -> Outcome {
+        let cases = self.cases(&[&case.subschemas, more].concat(), Some(case))?;
+        cases.iter().try_for_each(|case| self.prove_accepts(reader, case))
     }
 }

@@ -49,7 +49,7 @@ impl Keyword {
         self < Self::Property
     }
 
-    pub(crate) fn keyword(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::AllOf => "allOf",
             Self::AnyOf => "anyOf",
@@ -74,7 +74,7 @@ impl Keyword {
 }
 
 pub(crate) struct Edge {
-    pub(crate) role: Keyword,
+    pub(crate) keyword: Keyword,
     /// The property or the pattern, for the keywords that have one.
     pub(crate) name: String,
     pub(crate) to: usize,
@@ -104,17 +104,17 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn edges(&self, role: Keyword) -> &[Edge] {
-        let start = self.edges.partition_point(|edge| edge.role < role);
-        &self.edges[start..self.edges.partition_point(|edge| edge.role <= role)]
+    pub(crate) fn edges(&self, keyword: Keyword) -> &[Edge] {
+        let start = self.edges.partition_point(|edge| edge.keyword < keyword);
+        &self.edges[start..self.edges.partition_point(|edge| edge.keyword <= keyword)]
     }
 
     pub(crate) fn in_place(&self) -> &[Edge] {
-        &self.edges[..self.edges.partition_point(|edge| edge.role.is_in_place())]
+        &self.edges[..self.edges.partition_point(|edge| edge.keyword.is_in_place())]
     }
 
-    pub(crate) fn named(&self, role: Keyword, name: &str) -> Option<&Edge> {
-        let edges = self.edges(role);
+    pub(crate) fn named(&self, keyword: Keyword, name: &str) -> Option<&Edge> {
+        let edges = self.edges(keyword);
         edges.binary_search_by(|edge| edge.name.as_str().cmp(name)).ok().map(|at| &edges[at])
     }
 
@@ -125,7 +125,7 @@ impl Node {
 
     /// Sorts the edges, and computes `weight`.
     fn finish(&mut self) {
-        self.edges.sort_by(|a, b| (a.role, &a.name).cmp(&(b.role, &b.name)));
+        self.edges.sort_by(|a, b| (a.keyword, &a.name).cmp(&(b.keyword, &b.name)));
         let values = self.rules.values.iter().flat_map(BTreeMap::keys).map(|text| 4 + text.len() / 2);
         let required = self.rules.required.iter().map(|name| BYTES_PER_STEP + name.len());
         let pattern = self.rules.pattern.iter().map(String::len);
@@ -161,21 +161,21 @@ impl Graph {
         Ok(Self { nodes, ref_targets, patterns })
     }
 
-    pub(crate) fn part(&self, id: usize) -> Subschema<'_> {
+    pub(crate) fn subschema(&self, id: usize) -> Subschema<'_> {
         Subschema { graph: self, id: self.ref_targets[id] }
     }
 }
 
-/// Computes a node's entry in `meanings`, and the length of the longest chain of in-place subschemas that
+/// Computes a node's entry in `ref_targets`, and the length of the longest chain of in-place subschemas that
 /// starts at it.
 fn follow(
     nodes: &mut [Node],
     id: usize,
-    room: usize,
+    depth_left: usize,
     lengths: &mut [usize],
-    meanings: &mut [usize],
+    ref_targets: &mut [usize],
 ) -> Result<(), Invalid> {
-    if lengths[id].max(1) > room {
+    if lengths[id].max(1) > depth_left {
         return Err(Invalid(format!(
             "More than {MAX_CHAIN} subschemas lead to each other for the same value, by $ref, allOf or the \
              like. A schema may refer to itself only within a property or an item."
@@ -187,14 +187,14 @@ fn follow(
     let mut longest = 0;
     for index in 0..nodes[id].in_place().len() {
         let to = nodes[id].edges[index].to;
-        follow(nodes, to, room - 1, lengths, meanings)?;
+        follow(nodes, to, depth_left - 1, lengths, ref_targets)?;
         longest = longest.max(lengths[to]);
     }
     lengths[id] = longest + 1;
-    if let [Edge { role: Keyword::AllOf, to, .. }] = nodes[id].edges[..]
+    if let [Edge { keyword: Keyword::AllOf, to, .. }] = nodes[id].edges[..]
         && nodes[id].rules == Rules::default()
     {
-        meanings[id] = meanings[to];
+        ref_targets[id] = ref_targets[to];
         nodes[id].has_default |= nodes[to].has_default;
     }
     Ok(())
@@ -223,11 +223,11 @@ impl<'a> Subschema<'a> {
 
     /// Returns the subschema that an edge leads to.
     pub(crate) fn at(self, edge: &Edge) -> Self {
-        self.graph.part(edge.to)
+        self.graph.subschema(edge.to)
     }
 
-    pub(crate) fn child(self, role: Keyword) -> Option<Self> {
-        self.edges(role).first().map(|edge| self.at(edge))
+    pub(crate) fn child(self, keyword: Keyword) -> Option<Self> {
+        self.edges(keyword).first().map(|edge| self.at(edge))
     }
 
     /// Returns the subschema of `prefixItems` or `items` for this index.

@@ -49,21 +49,21 @@ pub(crate) fn graph(schema: &Json, references: &[SchemaReference<'_>]) -> Result
     }
     let mut documents = vec![("", schema)];
     documents.extend(parsed.iter().map(|(name, json)| (*name, json)));
-    let addresses = RefResolver::new(&documents, &mut steps)?;
-    let root = addresses.root(0);
+    let resolver = RefResolver::new(&documents, &mut steps)?;
+    let root = resolver.root(0);
     let mut reader = Reader {
-        addresses,
+        resolver,
         steps,
         nodes: Vec::new(),
         ids: HashMap::new(),
         waiting: VecDeque::new(),
-        place: root,
+        location: root,
         path: String::new(),
         node: Node::default(),
     };
     reader.id_of(root, "#")?;
-    while let Some((id, place, path)) = reader.waiting.pop_front() {
-        reader.place = place;
+    while let Some((id, location, path)) = reader.waiting.pop_front() {
+        reader.location = location;
         reader.path = path;
         reader.subschema()?;
         reader.nodes[id] = std::mem::take(&mut reader.node);
@@ -72,13 +72,13 @@ pub(crate) fn graph(schema: &Json, references: &[SchemaReference<'_>]) -> Result
 }
 
 struct Reader<'a> {
-    addresses: RefResolver<'a>,
+    resolver: RefResolver<'a>,
     steps: StepBudget,
     nodes: Vec<Node>,
     ids: HashMap<*const Json, usize>,
     waiting: VecDeque<(usize, SubschemaLocation<'a>, String)>,
     /// The subschema that is being read, its path for messages, and its node.
-    place: SubschemaLocation<'a>,
+    location: SubschemaLocation<'a>,
     path: String,
     node: Node,
 }
@@ -94,23 +94,23 @@ impl<'a> Reader<'a> {
 
     /// Returns the node index of a subschema. On first use, it adds an empty node and queues the subschema
     /// for reading.
-    fn id_of(&mut self, place: SubschemaLocation<'a>, path: &str) -> Result<usize, Invalid> {
-        if let Some(id) = self.ids.get(&std::ptr::from_ref(place.json)) {
+    fn id_of(&mut self, location: SubschemaLocation<'a>, path: &str) -> Result<usize, Invalid> {
+        if let Some(id) = self.ids.get(&std::ptr::from_ref(location.json)) {
             return Ok(*id);
         }
         let id = self.add(Node::default())?;
-        self.ids.insert(place.json, id);
-        self.waiting.push_back((id, place, abbreviate(path)));
+        self.ids.insert(location.json, id);
+        self.waiting.push_back((id, location, abbreviate(path)));
         Ok(id)
     }
 
-    fn wrong(&self, key: &str, shape: &str) -> Invalid {
+    fn shape_error(&self, key: &str, shape: &str) -> Invalid {
         Invalid(format!("At {}, \"{key}\" must be {shape}.", self.path))
     }
 
     /// Reads the keywords of the current subschema into its node.
     fn subschema(&mut self) -> Result<(), Invalid> {
-        let json = self.place.json;
+        let json = self.location.json;
         let members = match json {
             Json::Object(members) => members,
             Json::Bool(true) => return Ok(()),
@@ -122,7 +122,7 @@ impl<'a> Reader<'a> {
         };
         self.steps.take(members.len())?;
         self.node.has_default = json.get("default").is_some();
-        let draft = self.addresses.draft(self.place);
+        let draft = self.resolver.draft(self.location);
         if draft < 2019
             && let Some(reference) = json.get("$ref")
         {
@@ -151,17 +151,17 @@ impl<'a> Reader<'a> {
                 let names = if let Json::Array(names) = value { names } else { std::slice::from_ref(value) };
                 let kinds = names.iter().try_fold(Kinds::NONE, |kinds, name| kinds.with(name.as_str()?));
                 let shape = "null, boolean, integer, number, string, array or object, or a list of these";
-                self.node.rules.kinds = kinds.ok_or_else(|| self.wrong(key, shape))?;
+                self.node.rules.kinds = kinds.ok_or_else(|| self.shape_error(key, shape))?;
             }
             ("const", _) => self.allow_only(std::slice::from_ref(value))?,
             ("enum", Json::Array(values)) => self.allow_only(values)?,
-            ("enum", _) => return Err(self.wrong(key, "an array")),
+            ("enum", _) => return Err(self.shape_error(key, "an array")),
             ("required", _) => self.node.rules.required = self.names(key, value)?,
             ("pattern", Json::String(text)) => self.node.rules.pattern = Some(self.pattern(key, text)?),
             ("title" | "description", Json::String(_) | Json::Null) => {}
-            ("pattern" | "title" | "description", _) => return Err(self.wrong(key, "a string")),
+            ("pattern" | "title" | "description", _) => return Err(self.shape_error(key, "a string")),
             ("uniqueItems", Json::Bool(unique)) => self.node.rules.unique = *unique,
-            ("uniqueItems", _) => return Err(self.wrong(key, "true or false")),
+            ("uniqueItems", _) => return Err(self.shape_error(key, "true or false")),
             ("exclusiveMinimum" | "exclusiveMaximum", Json::Bool(_)) => {}
             _ => return self.limit(key, value),
         }
@@ -170,12 +170,12 @@ impl<'a> Reader<'a> {
 
     fn limit(&mut self, key: &str, value: &Json) -> Result<(), Invalid> {
         let Some(key) = BOUNDS.into_iter().chain(COUNTS).find(|known| *known == key) else { return Ok(()) };
-        let number = of_json(value).as_f64().ok_or_else(|| self.wrong(key, "a number"))?;
+        let number = of_json(value).as_f64().ok_or_else(|| self.shape_error(key, "a number"))?;
         if COUNTS.contains(&key) && (number < 0.0 || number.fract() != 0.0) {
-            return Err(self.wrong(key, "a whole number, and not negative"));
+            return Err(self.shape_error(key, "a whole number, and not negative"));
         }
         if key == "multipleOf" && number <= 0.0 {
-            return Err(self.wrong(key, "above 0"));
+            return Err(self.shape_error(key, "above 0"));
         }
         self.node.rules.limits.insert(key, number);
         Ok(())
@@ -196,7 +196,7 @@ impl<'a> Reader<'a> {
     }
 
     fn names(&self, key: &str, value: &Json) -> Result<BTreeSet<String>, Invalid> {
-        let wrong = || self.wrong(key, "an array of names of properties");
+        let wrong = || self.shape_error(key, "an array of names of properties");
         let Json::Array(names) = value else { return Err(wrong()) };
         names.iter().map(|name| name.as_str().map(str::to_owned).ok_or_else(wrong)).collect()
     }
@@ -204,14 +204,14 @@ impl<'a> Reader<'a> {
     fn pattern(&mut self, key: &str, text: &str) -> Result<String, Invalid> {
         self.steps.take(STEPS_PER_PATTERN_BYTE * text.len())?;
         if pattern::is_broken(text) {
-            return Err(self.wrong(key, "a regular expression, but its brackets do not match"));
+            return Err(self.shape_error(key, "a regular expression, but its brackets do not match"));
         }
         Ok(text.to_owned())
     }
 
     /// Reads a keyword, if it is one with subschemas.
     fn applicator(&mut self, key: &str, value: &'a Json, draft: u16) -> Result<(), Invalid> {
-        let sibling = |key| self.place.json.get(key);
+        let sibling = |key| self.location.json.get(key);
         match key {
             "$ref" | "$dynamicRef" | "$recursiveRef" => self.reference(key, value),
             "allOf" => self.list(Keyword::AllOf, key, value),
@@ -242,33 +242,39 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn edge(&mut self, role: Keyword, name: &str, step: &str, json: &'a Json) -> Result<(), Invalid> {
-        let to = self.id_of(self.addresses.within(self.place, json), &format!("{}/{step}", self.path))?;
-        self.node.edges.push(Edge { role, name: name.to_owned(), to });
+    fn edge(&mut self, keyword: Keyword, name: &str, step: &str, json: &'a Json) -> Result<(), Invalid> {
+        let to = self.id_of(self.resolver.within(self.location, json), &format!("{}/{step}", self.path))?;
+        self.node.edges.push(Edge { keyword, name: name.to_owned(), to });
         Ok(())
     }
 
-    fn list(&mut self, role: Keyword, key: &str, value: &'a Json) -> Result<(), Invalid> {
+    fn list(&mut self, keyword: Keyword, key: &str, value: &'a Json) -> Result<(), Invalid> {
         match value {
-            Json::Array(items) if !items.is_empty() || matches!(role, Keyword::Prefix | Keyword::AllOf) => {
-                (0..).zip(items).try_for_each(|(at, item)| self.edge(role, "", &format!("{key}/{at}"), item))
+            Json::Array(items)
+                if !items.is_empty() || matches!(keyword, Keyword::Prefix | Keyword::AllOf) =>
+            {
+                (0..)
+                    .zip(items)
+                    .try_for_each(|(at, item)| self.edge(keyword, "", &format!("{key}/{at}"), item))
             }
-            _ => Err(self.wrong(key, "an array with at least one schema")),
+            _ => Err(self.shape_error(key, "an array with at least one schema")),
         }
     }
 
-    fn map(&mut self, role: Keyword, key: &str, value: &'a Json) -> Result<(), Invalid> {
-        let Json::Object(members) = value else { return Err(self.wrong(key, "an object")) };
+    fn map(&mut self, keyword: Keyword, key: &str, value: &'a Json) -> Result<(), Invalid> {
+        let Json::Object(members) = value else { return Err(self.shape_error(key, "an object")) };
         for (name, json) in members {
-            if role == Keyword::Pattern {
+            if keyword == Keyword::Pattern {
                 self.pattern(&abbreviate(name), name)?;
             }
-            if role == Keyword::DependentRequired || key == "dependencies" && matches!(json, Json::Array(_)) {
+            if keyword == Keyword::DependentRequired
+                || key == "dependencies" && matches!(json, Json::Array(_))
+            {
                 let rules = Rules { required: self.names(&abbreviate(name), json)?, ..Rules::default() };
                 let to = self.add(Node { rules, ..Node::default() })?;
-                self.node.edges.push(Edge { role: Keyword::DependentRequired, name: name.clone(), to });
+                self.node.edges.push(Edge { keyword: Keyword::DependentRequired, name: name.clone(), to });
             } else {
-                self.edge(role, name, &format!("{key}/{name}"), json)?;
+                self.edge(keyword, name, &format!("{key}/{name}"), json)?;
             }
         }
         Ok(())
@@ -276,11 +282,11 @@ impl<'a> Reader<'a> {
 
     /// Resolves a `$ref`, `$dynamicRef` or `$recursiveRef`, and adds it as an `allOf` edge.
     fn reference(&mut self, key: &str, value: &Json) -> Result<(), Invalid> {
-        let reference = value.as_str().ok_or_else(|| self.wrong(key, "a string"))?;
-        let to = match self.addresses.find(self.place, reference, &mut self.steps)? {
+        let reference = value.as_str().ok_or_else(|| self.shape_error(key, "a string"))?;
+        let to = match self.resolver.find(self.location, reference, &mut self.steps)? {
             Some(target) if key == "$ref" => self.id_of(target, reference)?,
             Some(target) => {
-                let target = self.addresses.outermost(target, reference);
+                let target = self.resolver.outermost(target, reference);
                 self.id_of(target, reference)?
             }
             // A reference to a meta-schema means that the value is itself a schema. Such a value is not
@@ -295,7 +301,7 @@ impl<'a> Reader<'a> {
                 )));
             }
         };
-        self.node.edges.push(Edge { role: Keyword::AllOf, name: String::new(), to });
+        self.node.edges.push(Edge { keyword: Keyword::AllOf, name: String::new(), to });
         Ok(())
     }
 }

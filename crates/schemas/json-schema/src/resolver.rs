@@ -42,53 +42,57 @@ pub(crate) struct RefResolver<'a> {
 impl<'a> RefResolver<'a> {
     /// Indexes the named documents. The first one is the schema itself.
     pub(crate) fn new(documents: &[(&str, &'a Json)], steps: &mut StepBudget) -> Result<Self, Invalid> {
-        let mut all = Self::default();
+        let mut resolver = Self::default();
         for (document, &(name, root)) in documents.iter().enumerate() {
             let address = join("", name.trim_end_matches('#'));
             let draft = draft_of(root).unwrap_or(7);
-            all.by_address.entry((None, address.clone())).or_insert(document);
-            all.by_root.insert(root, document);
-            all.resources.push(Resource { root, address, document, draft });
+            resolver.by_address.entry((None, address.clone())).or_insert(document);
+            resolver.by_root.insert(root, document);
+            resolver.resources.push(Resource { root, address, document, draft });
         }
         for (resource, &(name, json)) in documents.iter().enumerate() {
-            steps.take(1 + all.resources[0].address.len() / BYTES_PER_STEP)?;
-            all.by_address.entry((None, join(&all.resources[0].address, name))).or_insert(resource);
-            all.collect(SubschemaLocation { json, resource }, steps)?;
+            steps.take(1 + resolver.resources[0].address.len() / BYTES_PER_STEP)?;
+            resolver.by_address.entry((None, join(&resolver.resources[0].address, name))).or_insert(resource);
+            resolver.collect(SubschemaLocation { json, resource }, steps)?;
         }
-        Ok(all)
+        Ok(resolver)
     }
 
     /// Collects the ids and anchors in a subschema. If one is duplicated, the first occurrence wins.
-    fn collect(&mut self, mut place: SubschemaLocation<'a>, steps: &mut StepBudget) -> Result<(), Invalid> {
+    fn collect(
+        &mut self,
+        mut location: SubschemaLocation<'a>,
+        steps: &mut StepBudget,
+    ) -> Result<(), Invalid> {
         steps.take(1)?;
-        let members = match place.json {
+        let members = match location.json {
             Json::Object(members) => members,
             Json::Array(items) => {
                 return items
                     .iter()
-                    .try_for_each(|json| self.collect(SubschemaLocation { json, ..place }, steps));
+                    .try_for_each(|json| self.collect(SubschemaLocation { json, ..location }, steps));
             }
             _ => return Ok(()),
         };
-        let text = |key| place.json.get(key).and_then(Json::as_str);
-        let id = text(if self.draft(place) == 4 { "id" } else { "$id" }).unwrap_or_default();
+        let text = |key| location.json.get(key).and_then(Json::as_str);
+        let id = text(if self.draft(location) == 4 { "id" } else { "$id" }).unwrap_or_default();
         let (address, fragment) = id.split_once('#').unwrap_or((id, ""));
         let anchors = [Some(fragment), text("$anchor"), text("$dynamicAnchor")];
         if !address.is_empty() {
-            steps.take(4 * (self.resources[place.resource].address.len() + id.len()) / BYTES_PER_STEP)?;
-            place.resource = self.add_resource(place, address);
+            steps.take(4 * (self.resources[location.resource].address.len() + id.len()) / BYTES_PER_STEP)?;
+            location.resource = self.add_resource(location, address);
         }
         for anchor in anchors.into_iter().flatten().filter(|anchor| !anchor.is_empty()) {
-            self.anchors.entry((place.resource, anchor)).or_insert(place.json);
+            self.anchors.entry((location.resource, anchor)).or_insert(location.json);
         }
         for (key, json) in members.iter().filter(|(key, _)| !DATA.contains(&key.as_str())) {
             match json {
                 Json::Object(named) if MAPS.contains(&key.as_str()) => {
-                    named
-                        .iter()
-                        .try_for_each(|(_, json)| self.collect(SubschemaLocation { json, ..place }, steps))?;
+                    named.iter().try_for_each(|(_, json)| {
+                        self.collect(SubschemaLocation { json, ..location }, steps)
+                    })?;
                 }
-                _ => self.collect(SubschemaLocation { json, ..place }, steps)?,
+                _ => self.collect(SubschemaLocation { json, ..location }, steps)?,
             }
         }
         Ok(())
@@ -96,17 +100,17 @@ impl<'a> RefResolver<'a> {
 
     /// Registers a subschema with an `$id` as a resource, and returns its index. A document's root is already
     /// a resource, so it only gets the new address.
-    fn add_resource(&mut self, place: SubschemaLocation<'a>, id: &str) -> usize {
-        let outer = &self.resources[place.resource];
+    fn add_resource(&mut self, location: SubschemaLocation<'a>, id: &str) -> usize {
+        let outer = &self.resources[location.resource];
         let document = outer.document;
         let address = join(&outer.address, id);
-        let draft = draft_of(place.json).unwrap_or(outer.draft);
-        let number = *self.by_root.entry(place.json).or_insert(self.resources.len());
+        let draft = draft_of(location.json).unwrap_or(outer.draft);
+        let number = *self.by_root.entry(location.json).or_insert(self.resources.len());
         self.by_address.entry((Some(document), address.clone())).or_insert(number);
         self.by_address.entry((None, address.clone())).or_insert(number);
         match self.resources.get_mut(number) {
             Some(whole_document) => whole_document.address = address,
-            None => self.resources.push(Resource { root: place.json, address, document, draft }),
+            None => self.resources.push(Resource { root: location.json, address, document, draft }),
         }
         number
     }
@@ -116,8 +120,8 @@ impl<'a> RefResolver<'a> {
         SubschemaLocation { json: self.resources[resource].root, resource }
     }
 
-    pub(crate) fn draft(&self, place: SubschemaLocation<'a>) -> u16 {
-        self.resources[place.resource].draft
+    pub(crate) fn draft(&self, location: SubschemaLocation<'a>) -> u16 {
+        self.resources[location.resource].draft
     }
 
     /// Returns the location of `json`, which is a direct child of `outer`.
@@ -183,15 +187,15 @@ impl<'a> RefResolver<'a> {
 
     /// Resolves a URI fragment, which is an anchor or a JSON pointer, within a resource.
     fn descend(&mut self, resource: usize, fragment: &str) -> Option<SubschemaLocation<'a>> {
-        let mut place = self.root(resource);
+        let mut location = self.root(resource);
         if !fragment.is_empty() && !fragment.starts_with('/') {
             return self.anchors.get(&(resource, fragment)).map(|json| SubschemaLocation { json, resource });
         }
         for token in fragment.split('/').skip(1) {
-            let json = self.member(place.json, &token.replace("~1", "/").replace("~0", "~"))?;
-            place = self.within(place, json);
+            let json = self.member(location.json, &token.replace("~1", "/").replace("~0", "~"))?;
+            location = self.within(location, json);
         }
-        Some(place)
+        Some(location)
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct TopicLeader {
 /// The connections to other brokers. Responses on a connection arrive in order, so reads, end offset requests
 /// and writes each have their own.
 pub(crate) struct BrokerClients {
-    pub(crate) place: watch::Sender<TopicLeader>,
+    pub(crate) topic_leader: watch::Sender<TopicLeader>,
     reads: Client,
     ends: Client,
     writes: Client,
@@ -54,74 +54,77 @@ impl Failure {
 }
 
 impl BrokerClients {
-    pub(crate) fn new(parts: &RegistryDependencies) -> Self {
-        let config = parts.replicas.config();
-        let peers = PeerOptions { request_timeout: LONG_TIMEOUT, ..parts.peers.clone() };
-        let client = || broker_client(parts.replicas.clone(), peers.clone(), &config.listeners.to_brokers);
-        let place = watch::Sender::new(TopicLeader { topic: TopicId::ZERO, leader: NO_LEADER });
-        Self { place, reads: client(), ends: client(), writes: client() }
+    pub(crate) fn new(dependencies: &RegistryDependencies) -> Self {
+        let config = dependencies.replicas.config();
+        let peers = PeerOptions { request_timeout: LONG_TIMEOUT, ..dependencies.peers.clone() };
+        let client =
+            || broker_client(dependencies.replicas.clone(), peers.clone(), &config.listeners.to_brokers);
+        let topic_leader = watch::Sender::new(TopicLeader { topic: TopicId::ZERO, leader: NO_LEADER });
+        Self { topic_leader, reads: client(), ends: client(), writes: client() }
     }
 
     /// Closes the connections to the leader. Otherwise, the next read would wait behind an abandoned one.
     pub(crate) async fn close(&self) {
-        let leader = self.place.borrow().leader;
+        let leader = self.topic_leader.borrow().leader;
         self.reads.disconnect(Destination::Broker(leader)).await;
         self.ends.disconnect(Destination::Broker(leader)).await;
     }
 }
 
 impl Service {
-    pub(crate) fn place(&self) -> TopicLeader {
-        *self.link.place.borrow()
+    pub(crate) fn topic_leader(&self) -> TopicLeader {
+        *self.clients.topic_leader.borrow()
     }
 
-    /// Completes when the topic id or the leader differs from `place`.
-    pub(crate) async fn moved_from(&self, place: TopicLeader) {
-        let _ = self.link.place.subscribe().wait_for(|now| *now != place).await;
+    /// Completes when the topic id or the leader differs from `topic_leader`.
+    pub(crate) async fn wait_for_leader_change(&self, topic_leader: TopicLeader) {
+        let _ = self.clients.topic_leader.subscribe().wait_for(|now| *now != topic_leader).await;
     }
 
     /// Sends a request to the leader, and abandons it if the leader changes.
-    pub(crate) async fn ask_leader(
+    pub(crate) async fn send_to_leader(
         &self,
-        place: TopicLeader,
+        topic_leader: TopicLeader,
         request: OttlaSchemasRequest,
     ) -> Result<OttlaSchemasResponse, Failure> {
-        if place.leader == NO_LEADER {
-            let state = if place.topic == TopicId::ZERO { "does not exist yet" } else { "has no leader" };
+        if topic_leader.leader == NO_LEADER {
+            let state =
+                if topic_leader.topic == TopicId::ZERO { "does not exist yet" } else { "has no leader" };
             let reason = format!("The topic {TOPIC} {state}. Start all brokers, and read their logs");
             return Err(Failure { code: Some(ErrorCode::LEADER_NOT_AVAILABLE), end: 0, reason });
         }
         let is_append = SchemasAction::of(&request) == Some(SchemasAction::Append);
         let replaced = async {
-            self.moved_from(place).await;
+            self.wait_for_leader_change(topic_leader).await;
             if is_append {
                 sleep(OLD_LEADER_GRACE).await;
             }
         };
         tokio::select! {
             biased;
-            answer = self.ask(place.leader, OttlaSchemasRequest { topic_id: place.topic.0, ..request }) => answer,
+            result = self.send_to_broker(topic_leader.leader, OttlaSchemasRequest { topic_id: topic_leader.topic.0, ..request }) => result,
             () = replaced => Err(Failure::unanswered(format!("The leader of {TOPIC} has changed"))),
         }
     }
 
     /// Sends a request to a broker, which may be this one.
-    pub(crate) async fn ask(
+    pub(crate) async fn send_to_broker(
         &self,
         broker: NodeId,
         request: OttlaSchemasRequest,
     ) -> Result<OttlaSchemasResponse, Failure> {
-        let (client, left) = match SchemasAction::of(&request) {
-            Some(SchemasAction::Read) => (&self.link.reads, LONG_TIMEOUT),
-            Some(SchemasAction::FindEnd) => (&self.link.ends, QUICK_TIMEOUT),
-            Some(SchemasAction::Append) => (&self.link.writes, LONG_TIMEOUT),
-            Some(SchemasAction::CheckGroup) | None => (&self.link.writes, QUICK_TIMEOUT),
+        let (client, request_timeout) = match SchemasAction::of(&request) {
+            Some(SchemasAction::Read) => (&self.clients.reads, LONG_TIMEOUT),
+            Some(SchemasAction::FindEnd) => (&self.clients.ends, QUICK_TIMEOUT),
+            Some(SchemasAction::Append) => (&self.clients.writes, LONG_TIMEOUT),
+            Some(SchemasAction::CheckGroup) | None => (&self.clients.writes, QUICK_TIMEOUT),
         };
-        let response = if broker == self.parts.replicas.node() {
-            (self.parts.ask_here)(request).await
+        let response = if broker == self.dependencies.replicas.node() {
+            (self.dependencies.local_handler)(request).await
         } else {
-            let answer = client.once("OttlaSchemas", Destination::Broker(broker), left, |_| request).await;
-            answer.map_err(|error| unanswered(broker, &error))?.1
+            let result =
+                client.once("OttlaSchemas", Destination::Broker(broker), request_timeout, |_| request).await;
+            result.map_err(|error| unanswered(broker, &error))?.1
         };
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok(response),

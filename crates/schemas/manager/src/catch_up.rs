@@ -25,7 +25,7 @@ use crate::{
 /// Coordinates the catch-up rounds, which are numbered from 1.
 #[derive(Default)]
 pub(crate) struct Rounds {
-    wanted: Notify,
+    requested: Notify,
     begun: AtomicU64,
     ended: watch::Sender<Ended>,
 }
@@ -40,7 +40,7 @@ impl Rounds {
     /// Returns the result of a round that begins after this call.
     async fn join(&self) -> Result<(), String> {
         let number = self.begun.load(Ordering::SeqCst) + 1;
-        self.wanted.notify_one();
+        self.requested.notify_one();
         let mut rounds = self.ended.subscribe();
         let ended = rounds.wait_for(|ended| ended.number >= number).await.map_err(|it| it.to_string())?;
         ended.failure.clone().map_or(Ok(()), Err)
@@ -48,7 +48,7 @@ impl Rounds {
 
     /// Waits until a request needs a round, and returns the round's number.
     async fn begin(&self) -> u64 {
-        self.wanted.notified().await;
+        self.requested.notified().await;
         self.begun.fetch_add(1, Ordering::SeqCst) + 1
     }
 
@@ -61,27 +61,27 @@ impl Service {
     /// Makes one attempt to catch up. Returns the up-to-date copy, or an error message that includes the
     /// remedy.
     pub(crate) async fn catch_up(&self) -> Result<LoadedCopy, String> {
-        self.rounds.join().await?;
+        self.catch_up_rounds.join().await?;
         self.loaded().ok_or_else(still_reading)
     }
 
     /// Runs the rounds. Never returns.
     pub(crate) async fn run_rounds(self: Arc<Self>) {
         loop {
-            let number = self.rounds.begin().await;
-            let place = self.place();
+            let number = self.catch_up_rounds.begin().await;
+            let topic_leader = self.topic_leader();
             let request = SchemasAction::FindEnd.request();
-            let result = match self.ask_leader(place, request).await {
-                Ok(response) => self.reach(place, response.end).await,
+            let result = match self.send_to_leader(topic_leader, request).await {
+                Ok(response) => self.wait_for_offset(topic_leader, response.end).await,
                 Err(failure) => Err(failure.reason),
             };
-            self.rounds.end(number, result);
+            self.catch_up_rounds.end(number, result);
         }
     }
 
     /// Waits up to a few seconds for the copy to apply all records before `end`.
-    pub(crate) async fn reach(&self, place: TopicLeader, end: Offset) -> Result<(), String> {
-        let has_all = |copy: &LoadedCopy| copy.topic == place.topic && copy.position.next >= end;
+    pub(crate) async fn wait_for_offset(&self, topic_leader: TopicLeader, end: Offset) -> Result<(), String> {
+        let has_all = |copy: &LoadedCopy| copy.topic == topic_leader.topic && copy.position.next >= end;
         let mut copies = self.copy.subscribe();
         let reached = timeout(QUICK_TIMEOUT, copies.wait_for(|copy| copy.as_ref().is_some_and(has_all)));
         reached.await.map(drop).map_err(|_| still_reading())

@@ -36,15 +36,15 @@ impl Subscriber for Service {
             error!("{TOPIC} was deleted, so its schemas are lost. Register them again");
             self.copy.send_replace(None);
         }
-        let place = TopicLeader { topic, leader: leaders.first().copied().unwrap_or(NO_LEADER) };
-        self.link.place.send_replace(place);
-        vec![place]
+        let topic_leader = TopicLeader { topic, leader: leaders.first().copied().unwrap_or(NO_LEADER) };
+        self.clients.topic_leader.send_replace(topic_leader);
+        vec![topic_leader]
     }
 
-    async fn advance(&self, place: &TopicLeader) -> Result<(), String> {
+    async fn advance(&self, topic_leader: &TopicLeader) -> Result<(), String> {
         match self.loaded() {
-            Some(copy) => self.read_more(*place, copy).await,
-            None => self.load(*place).await,
+            Some(copy) => self.read_more(*topic_leader, copy).await,
+            None => self.load(*topic_leader).await,
         }
     }
 }
@@ -56,8 +56,10 @@ impl Service {
 
     /// Reads the whole topic into a new copy. After a failure, the load starts from the beginning, because in
     /// the meantime compaction may remove the tombstones for records that were already read.
-    async fn load(&self, place: TopicLeader) -> Result<(), String> {
-        let ask = async |request| self.ask_leader(place, request).await.map_err(|failure| failure.reason);
+    async fn load(&self, topic_leader: TopicLeader) -> Result<(), String> {
+        let ask = async |request| {
+            self.send_to_leader(topic_leader, request).await.map_err(|failure| failure.reason)
+        };
         let mut state = State::default();
         let mut position = ReadPosition::default();
         let mut end = ask(request_at(position, SchemasAction::FindEnd)).await?.end;
@@ -75,7 +77,7 @@ impl Service {
         state.advance_to(position.next);
         self.report_load(&state);
         let registry = Arc::new(Registry::new(self.settings.clone(), state));
-        self.copy.send_replace(Some(LoadedCopy { registry, topic: place.topic, position }));
+        self.copy.send_replace(Some(LoadedCopy { registry, topic: topic_leader.topic, position }));
         Ok(())
     }
 
@@ -88,29 +90,30 @@ impl Service {
                 stats.skipped_records
             );
         }
-        if let Some(danger) =
-            topic::unsafe_config_message(&self.parts.image.get(), &self.parts.replicas.config())
+        if let Some(problem) =
+            topic::unsafe_config_message(&self.dependencies.image.get(), &self.dependencies.replicas.config())
         {
-            warn!("The schema registry refuses changes. {danger}");
+            warn!("The schema registry refuses changes. {problem}");
         }
     }
 
     /// Waits for new records and applies them. Discards the copy if the leader's log no longer continues it.
-    async fn read_more(&self, place: TopicLeader, copy: LoadedCopy) -> Result<(), String> {
-        let response = match self.ask_leader(place, request_at(copy.position, SchemasAction::Read)).await {
-            Err(failure) if failure.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
-                error!("{TOPIC} has lost records, so the schema registry loads it again");
-                self.copy.send_replace(None);
-                return Err(failure.reason);
-            }
-            answer => answer.map_err(|failure| failure.reason)?,
-        };
+    async fn read_more(&self, topic_leader: TopicLeader, copy: LoadedCopy) -> Result<(), String> {
+        let response =
+            match self.send_to_leader(topic_leader, request_at(copy.position, SchemasAction::Read)).await {
+                Err(failure) if failure.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
+                    error!("{TOPIC} has lost records, so the schema registry loads it again");
+                    self.copy.send_replace(None);
+                    return Err(failure.reason);
+                }
+                result => result.map_err(|failure| failure.reason)?,
+            };
         let read = VerifiedBatches::verify(batches(response.batches), copy.position, response.next)?;
         // One of the missing records may have been a tombstone.
         if read.has_gap {
             info!("Compaction has removed unread records of {TOPIC}, so the schema registry loads it again");
             // The old copy is stale but otherwise correct, so it keeps serving lookups during the reload.
-            return self.load(place).await;
+            return self.load(topic_leader).await;
         }
         if read.end != copy.position {
             read.for_each(copy.position.next, |_, record| {

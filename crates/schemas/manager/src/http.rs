@@ -86,10 +86,10 @@ pub(crate) fn routes(service: Arc<Service>) -> Router {
     Router::new().fallback(async move |request: extract::Request| {
         let (head, body) = request.into_parts();
         let response = match service.receive(&head, body).await {
-            Ok(call) => service.answer(call).await,
+            Ok(user_request) => service.answer(user_request).await,
             Err(refusal) => refusal,
         };
-        service.send(&head, response)
+        service.http_response(&head, response)
     })
 }
 
@@ -117,14 +117,14 @@ impl Service {
         let remote =
             head.extensions.get::<RemoteClient>().ok_or_else(|| unavailable("The sender is unknown"))?;
         let address = remote.address.ip().to_canonical();
-        let error = match self.parts.gate.user_of(head, remote).await {
+        let error = match self.dependencies.authenticator.user_of(head, remote).await {
             Ok(principal) => {
-                let authorizer = self.parts.authorizer.as_ref().map(|cell| cell.load_full());
+                let authorizer = self.dependencies.authorizer.as_ref().map(|current| current.load_full());
                 return Ok(User { principal, address, authorizer });
             }
             Err(error) => error,
         };
-        if error == AuthError::Wrong && self.warnings.admits(address, self.parts.clock.ticks()) {
+        if error == AuthError::Wrong && self.warnings.admits(address, self.dependencies.clock.ticks()) {
             info!("A client at {address} failed to authenticate to the schema registry");
         }
         let (status, code, message) = match error {
@@ -132,7 +132,7 @@ impl Service {
             AuthError::TooMany => {
                 (429, 42901, "Too many failed authentication attempts for this user. Wait for a minute.")
             }
-            AuthError::NoPasswords if self.parts.gate.auth_methods().is_err() => {
+            AuthError::NoPasswords if self.dependencies.authenticator.auth_methods().is_err() => {
                 (401, 40101, "No client can authenticate to this schema registry. See the broker's log.")
             }
             AuthError::NoPasswords => {
@@ -174,17 +174,18 @@ impl Service {
     }
 
     /// Builds the HTTP response. If there is not enough memory for a large body, it sends status 503 instead.
-    fn send(&self, head: &Parts, response: Response) -> http::Response<Body> {
+    fn http_response(&self, head: &Parts, response: Response) -> http::Response<Body> {
         let (status, bytes) = match self.bodies.hold(response.body) {
             Some(bytes) => (response.status, bytes),
             None => (503, no_memory().body.into()),
         };
-        self.counts.answered(status);
-        let mut sent = http::Response::new(Body::from(bytes));
-        *sent.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        self.counts.record_response(status);
+        let mut http_response = http::Response::new(Body::from(bytes));
+        *http_response.status_mut() =
+            StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let accepted = head.headers.get(header::ACCEPT);
         let kind = BODY_TYPES[..3].iter().find(|kind| accepted.is_some_and(|it| it == *kind));
-        let headers = sent.headers_mut();
+        let headers = http_response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind.unwrap_or(&CONTENT_TYPE)));
         if status == 401 {
             headers.insert(
@@ -192,7 +193,7 @@ impl Service {
                 HeaderValue::from_static("Basic realm=\"Schema registry\""),
             );
         }
-        sent
+        http_response
     }
 }
 

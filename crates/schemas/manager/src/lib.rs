@@ -75,11 +75,11 @@ pub struct RegistryDependencies {
     /// Settings of connections to other brokers.
     pub peers: PeerOptions,
     /// Serves the requests for which this broker is the leader or the coordinator.
-    pub ask_here: LocalHandler,
+    pub local_handler: LocalHandler,
     /// `None` if the cluster cannot be restored from a backup, so that no ceilings are needed.
     pub store_ceilings: Option<StoreCeilings>,
     /// Authenticates clients.
-    pub gate: Arc<SiteAuthenticator>,
+    pub authenticator: Arc<SiteAuthenticator>,
     /// `None` if the cluster has no ACLs.
     pub authorizer: Option<Arc<ArcSwap<Authorizer>>>,
     /// `None` for plain HTTP.
@@ -92,12 +92,12 @@ pub struct RegistryDependencies {
 
 /// The state that the tasks and the requests share.
 struct Service {
-    parts: RegistryDependencies,
+    dependencies: RegistryDependencies,
     settings: Settings,
-    link: BrokerClients,
+    clients: BrokerClients,
     /// `None` until the topic is read to its end.
     copy: watch::Sender<Option<LoadedCopy>>,
-    rounds: Rounds,
+    catch_up_rounds: Rounds,
     /// Serializes this node's changes, because concurrent ones would conflict with each other.
     writer: Mutex<()>,
     /// Thread permits for requests with a body. They are separate from `readers`, so that expensive schemas
@@ -106,7 +106,7 @@ struct Service {
     readers: Arc<Semaphore>,
     bodies: BodyMemory,
     counts: RegistryCounts,
-    checks: ValidatorState,
+    validator_state: ValidatorState,
     /// Limits the warnings that clients can cause.
     warnings: WarningLimit<100, 60_000>,
 }
@@ -127,35 +127,36 @@ impl SchemaRegistry {
     /// Starts loading the topic and serving `listener`. Requests wait until the topic is loaded.
     ///
     /// Without a listener, the registry serves only the [`Validator`], and loads the topic on demand for it.
-    pub fn start(parts: RegistryDependencies, listener: Option<TcpListener>) -> Self {
-        let eighth = parts.replicas.config().memory.of(MemoryPool::Schemas) / 8;
+    pub fn start(dependencies: RegistryDependencies, listener: Option<TcpListener>) -> Self {
+        let eighth = dependencies.replicas.config().memory.of(MemoryPool::Schemas) / 8;
         let service = Arc::new(Service {
             settings: Settings {
-                cluster_id: parts.cluster_id.to_string(),
-                version: parts.version.clone(),
+                cluster_id: dependencies.cluster_id.to_string(),
+                version: dependencies.version.clone(),
                 max_state_bytes: 5 * eighth,
                 max_cache_bytes: eighth,
             },
-            link: BrokerClients::new(&parts),
+            clients: BrokerClients::new(&dependencies),
             copy: watch::Sender::new(None),
-            rounds: Rounds::default(),
+            catch_up_rounds: Rounds::default(),
             writer: Mutex::new(()),
             parsers: Semaphore::new(THREADS).into(),
             readers: Semaphore::new(THREADS).into(),
             bodies: BodyMemory::new(2 * eighth),
             counts: RegistryCounts::default(),
-            checks: ValidatorState::default(),
+            validator_state: ValidatorState::default(),
             warnings: WarningLimit::default(),
-            parts,
+            dependencies,
         });
-        let RegistryDependencies { replicas, tls, max_connections, .. } = &service.parts;
+        let RegistryDependencies { replicas, tls, max_connections, .. } = &service.dependencies;
         replicas.metrics().memory.add(MemoryPool::Schemas.name(), &service, Service::used_bytes);
-        let checks = Task::start("schema-checks", service.clone().support_checks(listener.is_some()));
-        let Some(listener) = listener else { return Self { service, _tasks: vec![checks] } };
-        report_start(&service.parts, &listener);
+        let validation_task =
+            Task::start("schema-checks", service.clone().run_validation_support(listener.is_some()));
+        let Some(listener) = listener else { return Self { service, _tasks: vec![validation_task] } };
+        report_start(&service.dependencies, &listener);
         let routes = http::routes(service.clone());
         let tasks = vec![
-            checks,
+            validation_task,
             Task::start("schemas-topic", service.clone().keep_topic()),
             Task::start("schemas-catch-up", service.clone().run_rounds()),
             Task::start("schemas-upkeep", service.clone().run_maintenance()),
@@ -176,16 +177,24 @@ impl SchemaRegistry {
 }
 
 /// Logs the registry's address, and warns about authentication settings that may surprise the operator.
-fn report_start(parts: &RegistryDependencies, listener: &TcpListener) {
+fn report_start(dependencies: &RegistryDependencies, listener: &TcpListener) {
     let Ok(local) = listener.local_addr() else { return };
-    info!("The schema registry is at {}://{local}", if parts.tls.is_some() { "https" } else { "http" });
-    match (parts.gate.auth_methods().as_deref(), &parts.replicas.config().schema_registry.login_listener) {
+    info!(
+        "The schema registry is at {}://{local}",
+        if dependencies.tls.is_some() { "https" } else { "http" }
+    );
+    match (
+        dependencies.authenticator.auth_methods().as_deref(),
+        &dependencies.replicas.config().schema_registry.login_listener,
+    ) {
         (Err(why), _) => warn!("No client can authenticate to the schema registry. {why}"),
         (Ok([AuthMethod::Open]), Some(name)) => warn!(
             "The schema registry does not authenticate clients, because the listener in \
              ottla.schema.registry.authentication.listener={name} does not"
         ),
-        (Ok([AuthMethod::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
+        (Ok([AuthMethod::Password { .. }, ..]), _)
+            if !local.ip().is_loopback() && dependencies.tls.is_none() =>
+        {
             warn!(
                 "Passwords reach the schema registry without encryption. Set ottla.schema.registry.ssl.enable=true"
             )

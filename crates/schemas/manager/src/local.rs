@@ -13,7 +13,7 @@ pub struct LocalRegistry(Arc<Service>);
 impl SchemaRegistry {
     /// Returns `None` if this node serves no API.
     pub fn local(&self) -> Option<LocalRegistry> {
-        let is_on = self.service.parts.replicas.config().schema_registry.is_on();
+        let is_on = self.service.dependencies.replicas.config().schema_registry.is_on();
         is_on.then(|| LocalRegistry(self.service.clone()))
     }
 }

@@ -14,7 +14,7 @@ pub(crate) struct RegistryCounts {
 }
 
 impl RegistryCounts {
-    pub(crate) fn answered(&self, status: u16) {
+    pub(crate) fn record_response(&self, status: u16) {
         self.responses[usize::from(status >= 400) + usize::from(status >= 500)].add(1);
     }
 }

@@ -58,15 +58,17 @@ fn busy() -> Response {
 
 impl Service {
     /// Returns the response to a request.
-    pub(crate) async fn answer(&self, call: UserRequest) -> Response {
-        let call = Arc::new(call);
-        let response =
-            match self.loaded().and_then(|copy| copy.registry.try_fast_path(&call.request, &call.user)) {
-                Some(response) => response,
-                None => self.answer_slowly(&call).boxed().await.unwrap_or_else(|refusal| refusal),
-            };
+    pub(crate) async fn answer(&self, user_request: UserRequest) -> Response {
+        let user_request = Arc::new(user_request);
+        let response = match self
+            .loaded()
+            .and_then(|copy| copy.registry.try_fast_path(&user_request.request, &user_request.user))
+        {
+            Some(response) => response,
+            None => self.answer_slowly(&user_request).boxed().await.unwrap_or_else(|refusal| refusal),
+        };
         if let Some(denied) = &response.denied {
-            call.user.log_denial(call.request.name(), denied);
+            user_request.user.log_denial(user_request.request.name(), denied);
         }
         response
     }
@@ -74,29 +76,29 @@ impl Service {
     /// Decides and writes in a loop, until there is a response or [`RETRY_TIMEOUT`] has passed. The loop
     /// repeats after a conflict, a transient failure, or an append without a response, such as a maintenance
     /// write.
-    async fn answer_slowly(&self, call: &Arc<UserRequest>) -> Result<Response, Response> {
+    async fn answer_slowly(&self, user_request: &Arc<UserRequest>) -> Result<Response, Response> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
-        let mut turn = None;
+        let mut writer_guard = None;
         let mut awaited = None;
         loop {
-            let (copy, decision) = self.decide_when_current(call, deadline).await?;
+            let (copy, decision) = self.decide_when_current(user_request, deadline).await?;
             let append = match decision {
                 Decision::Respond(response) => return Ok(response),
                 Decision::Append(append) => append,
             };
-            self.await_ceilings(&append, &mut turn, deadline).await?;
-            turn = turn.or_else(|| self.writer.try_lock().ok());
-            if turn.is_none() {
+            self.await_ceilings(&append, &mut writer_guard, deadline).await?;
+            writer_guard = writer_guard.or_else(|| self.writer.try_lock().ok());
+            if writer_guard.is_none() {
                 // The change that holds the lock will invalidate this decision, so wait for the lock and
                 // decide again.
                 drop((copy, append));
-                turn = Some(timeout_at(deadline, self.writer.lock()).await.map_err(|_| busy())?);
+                writer_guard = Some(timeout_at(deadline, self.writer.lock()).await.map_err(|_| busy())?);
                 continue;
             }
-            let written = if self.sees_newer_record(&append, &mut awaited).await {
+            let written = if self.wait_for_reserved_record(&append, &mut awaited).await {
                 Err(WriteError::Conflict)
             } else {
-                self.write_for(&call.user, &copy, &append).await
+                self.write_for(&user_request.user, &copy, &append).await
             };
             let reason = match written {
                 Ok(()) => match append.response {
@@ -123,18 +125,18 @@ impl Service {
     }
 
     /// Stores the [id ceilings](crate::StoreCeilings) for a change, which tell a restore how many ids to
-    /// skip. If that has to wait for object storage, the writer lock (`turn`) is released.
+    /// skip. If that has to wait for object storage, the writer lock (`writer_guard`) is released.
     async fn await_ceilings(
         &self,
         append: &Append,
-        turn: &mut Option<MutexGuard<'_, ()>>,
+        writer_guard: &mut Option<MutexGuard<'_, ()>>,
         deadline: Instant,
     ) -> Result<(), Response> {
         let mut stores = pin!(self.store_ceilings(append));
         let stored = match stores.as_mut().now_or_never() {
             Some(stored) => Ok(stored),
             None => {
-                *turn = None;
+                *writer_guard = None;
                 timeout_at(deadline, stores).await
             }
         };
@@ -154,11 +156,14 @@ impl Service {
     ///
     /// `awaited` keeps the id and its deadline across attempts, so that changes in other contexts do not
     /// extend the wait.
-    async fn sees_newer_record(&self, append: &Append, awaited: &mut Option<(i32, Instant)>) -> bool {
+    async fn wait_for_reserved_record(&self, append: &Append, awaited: &mut Option<(i32, Instant)>) -> bool {
         let Some(id) = append.awaited_id else { return false };
         awaited.take_if(|(other, _)| *other != id);
         let (_, end) = *awaited.get_or_insert((id, Instant::now() + QUICK_TIMEOUT));
-        matches!(timeout_at(end, self.reach(self.place(), append.expected_offset + 1)).await, Ok(Ok(())))
+        matches!(
+            timeout_at(end, self.wait_for_offset(self.topic_leader(), append.expected_offset + 1)).await,
+            Ok(Ok(()))
+        )
     }
 
     /// Stores a user's change, and logs it.
@@ -182,7 +187,7 @@ impl Service {
     fn refuse(&self, reason: &str) -> Response {
         self.counts.refused_changes.add(1);
         let message = format!("The schema registry refuses changes. {reason}");
-        if self.warnings.admits(reason, self.parts.clock.ticks()) {
+        if self.warnings.admits(reason, self.dependencies.clock.ticks()) {
             warn!("{message}");
         }
         Response::error(422, 42205, &format!("{message}."))
@@ -191,18 +196,18 @@ impl Service {
     /// Catches up and decides. If catching up fails, a lookup that the stale copy can satisfy still succeeds.
     async fn decide_when_current(
         &self,
-        call: &Arc<UserRequest>,
+        user_request: &Arc<UserRequest>,
         deadline: Instant,
     ) -> Result<(LoadedCopy, Decision), Response> {
-        let mut may_be_stale = call.request.catch_up() == CatchUp::IfPossible;
+        let mut may_be_stale = user_request.request.catch_up() == CatchUp::IfPossible;
         loop {
             let reason = match self.catch_up().await {
-                Ok(copy) => return self.decide(copy, call, deadline).await,
+                Ok(copy) => return self.decide(copy, user_request, deadline).await,
                 Err(reason) => reason,
             };
             if may_be_stale && let Some(copy) = self.loaded() {
                 may_be_stale = false;
-                let decided = self.decide(copy, call, deadline).await?;
+                let decided = self.decide(copy, user_request, deadline).await?;
                 if matches!(&decided.1, Decision::Respond(response) if response.status == 200) {
                     return Ok(decided);
                 }
@@ -218,16 +223,16 @@ impl Service {
     async fn decide(
         &self,
         copy: LoadedCopy,
-        call: &Arc<UserRequest>,
+        user_request: &Arc<UserRequest>,
         deadline: Instant,
     ) -> Result<(LoadedCopy, Decision), Response> {
-        let threads = if call.has_body { &self.parsers } else { &self.readers };
-        let thread = timeout_at(deadline, threads.clone().acquire_owned()).await.map_err(|_| busy())?;
-        let call = call.clone();
-        let reservations = self.parts.image.get().configs.broker_default().clone();
+        let threads = if user_request.has_body { &self.parsers } else { &self.readers };
+        let permit = timeout_at(deadline, threads.clone().acquire_owned()).await.map_err(|_| busy())?;
+        let user_request = user_request.clone();
+        let reservations = self.dependencies.image.get().configs.broker_default().clone();
         let decided = spawn_blocking(move || {
-            let _thread = thread;
-            let decision = copy.registry.decide(&call.request, &call.user, &reservations);
+            let _permit = permit;
+            let decision = copy.registry.decide(&user_request.request, &user_request.user, &reservations);
             (copy, decision)
         });
         decided.await.map_err(|_| busy())

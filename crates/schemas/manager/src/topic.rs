@@ -17,7 +17,7 @@ const CREATION_REMEDY: &str = "The schema registry waits for it. Start all broke
 impl Service {
     /// Keeps the copy current, and creates the topic whenever it is missing. Never returns.
     pub(crate) async fn keep_topic(self: Arc<Self>) {
-        let RegistryDependencies { controller, image, clock, replicas, .. } = &self.parts;
+        let RegistryDependencies { controller, image, clock, replicas, .. } = &self.dependencies;
         let settings = |brokers| creation(&replicas.config(), brokers);
         let create = async {
             loop {

@@ -54,7 +54,7 @@ pub(crate) struct ValidatorState {
     /// True if the last wait has failed.
     is_failing: AtomicBool,
     failed_waits: Counter,
-    trouble: WarnEachMinute,
+    wait_warning: WarnEachMinute,
 }
 
 /// Validates batches against schemas, and reports the metrics for that.
@@ -70,45 +70,45 @@ impl Validator {
         &self,
         client: &StateCreator<'_>,
         replica: &Replica,
-        rules: &SchemaValidation,
+        settings: &SchemaValidation,
         batch_bytes: usize,
         waited: Option<&Result<(), String>>,
         append: &Append<'_>,
     ) -> Result<AppendResult, ProduceRefusal> {
-        let Service { checks, parts, copy, .. } = &*self.0;
-        let topic = checks.topics.get(replica);
+        let Service { validator_state, dependencies, copy, .. } = &*self.0;
+        let topic = validator_state.topics.get(replica);
         // A topic in `count` mode does not wait again right after a wait. Until it may, the result of the
         // broker's last wait decides whether the copy is trusted.
         let freshness = match waited {
             Some(Ok(())) => Freshness::Current,
             Some(Err(_)) => Freshness::Unknown,
-            None if rules.refuses || topic.may_wait(parts.clock.ticks()) => Freshness::MayLag,
-            None if checks.is_failing.load(Ordering::Relaxed) => Freshness::Unknown,
+            None if settings.refuses || topic.may_wait(dependencies.clock.ticks()) => Freshness::MayLag,
+            None if validator_state.is_failing.load(Ordering::Relaxed) => Freshness::Unknown,
             None => Freshness::Current,
         };
         let registry = copy.borrow().as_ref().map(|copy| copy.registry.clone());
         let name = &replica.name().topic;
-        let mut validation = Validation::new(registry.as_deref(), freshness, name, rules, batch_bytes);
+        let mut validation = Validation::new(registry.as_deref(), freshness, name, settings, batch_bytes);
         let mut result = append(&mut validation);
         // Count the findings only if they decided the outcome. A batch that fails for another reason will be
         // retried, and a duplicate of a stored batch succeeds whatever its records contain.
-        let has_decided = |findings: &&ValidationResults| match &result {
-            Ok(_) => !rules.refuses || findings.listed.is_empty(),
+        let has_decided = |results: &&ValidationResults| match &result {
+            Ok(_) => !settings.refuses || results.listed.is_empty(),
             Err(refusal) => refusal.code == ErrorCode::INVALID_RECORD,
         };
-        if let Some(findings) = validation.findings().filter(has_decided) {
-            topic.count(findings);
-            if let Some((_, first)) = findings.listed.first()
-                && topic.warning.warns(parts.clock.ticks())
+        if let Some(results) = validation.results().filter(has_decided) {
+            topic.count(results);
+            if let Some((_, first)) = results.listed.first()
+                && topic.warning.warns(dependencies.clock.ticks())
             {
-                let effect = if rules.refuses { "refused" } else { "accepted" };
+                let effect = if settings.refuses { "refused" } else { "accepted" };
                 warn!("The topic {name} has {effect} a batch with invalid records from {client}. {first}");
             }
         } else if let Err(refusal) = &mut result {
             match (refusal.code, waited) {
-                (ErrorCode::OPERATION_NOT_ATTEMPTED, _) => topic.waits(parts.clock.ticks()),
-                (ErrorCode::MESSAGE_TOO_LARGE, _) if rules.refuses && validation.is_too_large() => {
-                    if topic.warning.warns(parts.clock.ticks()) {
+                (ErrorCode::OPERATION_NOT_ATTEMPTED, _) => topic.record_wait(dependencies.clock.ticks()),
+                (ErrorCode::MESSAGE_TOO_LARGE, _) if settings.refuses && validation.is_too_large() => {
+                    if topic.warning.warns(dependencies.clock.ticks()) {
                         warn!("The topic {name} has refused a batch from {client}. {TOO_LARGE}");
                     }
                     refusal.message = Some(TOO_LARGE.to_owned());
@@ -131,14 +131,14 @@ impl Validator {
         let service = self.0.clone();
         async move {
             let limit = if refuses { LONG_WAIT } else { SHORT_WAIT };
-            let result = timeout(limit, service.catch_up_in_turn()).await.unwrap_or_else(|_| {
+            let result = timeout(limit, service.catch_up_throttled()).await.unwrap_or_else(|_| {
                 Err(format!("It has not read {TOPIC} in time. Check the leader of that topic"))
             });
-            let checks = &service.checks;
-            checks.is_failing.store(result.is_err(), Ordering::Relaxed);
+            let validator_state = &service.validator_state;
+            validator_state.is_failing.store(result.is_err(), Ordering::Relaxed);
             if let Err(reason) = &result {
-                checks.failed_waits.add(1);
-                if checks.trouble.warns(service.parts.clock.ticks()) {
+                validator_state.failed_waits.add(1);
+                if validator_state.wait_warning.warns(service.dependencies.clock.ticks()) {
                     warn!("This broker cannot check records against new schemas. {reason}");
                 }
             }
@@ -150,42 +150,47 @@ impl Validator {
 
 impl Service {
     /// Catches up with `_schemas`, starting at most one attempt per [`ATTEMPT_PAUSE`].
-    async fn catch_up_in_turn(&self) -> Result<(), String> {
-        if self.parts.image.get().topic(TOPIC).is_none() {
+    async fn catch_up_throttled(&self) -> Result<(), String> {
+        if self.dependencies.image.get().topic(TOPIC).is_none() {
             return Err(format!(
                 "The topic {TOPIC} is missing. Set ottla.schema.registry.address on a broker"
             ));
         }
         let now = Instant::now();
-        let turn = {
-            let mut attempt = self.checks.attempt.lock();
-            let turn = next_attempt(*attempt, now);
-            *attempt.insert(turn)
+        let start_at = {
+            let mut attempt = self.validator_state.attempt.lock();
+            let start_at = next_attempt(*attempt, now);
+            *attempt.insert(start_at)
         };
-        if turn > now {
-            sleep_until(turn).await;
+        if start_at > now {
+            sleep_until(start_at).await;
         }
         self.catch_up().await.map(drop)
     }
 
     /// Removes topics that are no longer validated. Unless the node always keeps a copy (`has_copy`), also
     /// follows `_schemas` for as long as any topic is validated.
-    pub(crate) async fn support_checks(self: Arc<Self>, has_copy: bool) {
+    pub(crate) async fn run_validation_support(self: Arc<Self>, has_copy: bool) {
         loop {
-            self.checks.topics.first_added().await;
+            self.validator_state.topics.wait_for_first_topic().await;
             if has_copy {
                 self.sweep().await;
                 continue;
             }
             info!("This broker reads {TOPIC}, because it checks the records of a topic");
-            let follow = internal_topic::follow(&self, &self.parts.image, &self.parts.clock, self.sweep());
+            let follow = internal_topic::follow(
+                &self,
+                &self.dependencies.image,
+                &self.dependencies.clock,
+                self.sweep(),
+            );
             // The rounds need the leader that `follow` publishes, so `follow` is polled first.
             tokio::select! {
                 biased;
                 () = follow.boxed() => {}
                 () = self.clone().run_rounds().boxed() => {}
             }
-            self.link.close().await;
+            self.clients.close().await;
             let copy = self.copy.send_replace(None);
             ottla_service::block_in_place(|| drop(copy));
             info!("This broker has dropped its copy of {TOPIC}, because it checks no topic");
@@ -194,7 +199,7 @@ impl Service {
 
     /// Completes when no validated topic is left.
     async fn sweep(&self) {
-        while self.checks.topics.retain_checked(&self.parts.replicas) {
+        while self.validator_state.topics.retain_checked(&self.dependencies.replicas) {
             sleep(SWEEP_PAUSE).await;
         }
     }
@@ -217,12 +222,12 @@ mod tests {
     fn shares_attempts_when_batches_come_in_a_flood() {
         let start = Instant::now();
         let mut last = None;
-        let turn = |ms| {
-            let turn = next_attempt(last, start + Duration::from_millis(ms));
-            last = Some(turn);
-            turn - start
+        let start_at = |ms| {
+            let start_at = next_attempt(last, start + Duration::from_millis(ms));
+            last = Some(start_at);
+            start_at - start
         };
-        let turns = [0, 1, 2, 9, 11, 12, 50].map(turn);
-        assert_eq!(turns.map(|turn| turn.as_millis()), [0, 10, 10, 10, 20, 20, 50]);
+        let turns = [0, 1, 2, 9, 11, 12, 50].map(start_at);
+        assert_eq!(turns.map(|start_at| start_at.as_millis()), [0, 10, 10, 10, 20, 20, 50]);
     }
 }

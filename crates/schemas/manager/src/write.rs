@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Backoff after a failed maintenance write.
-const UPKEEP_PAUSE: Duration = Duration::from_secs(10);
+const MAINTENANCE_BACKOFF: Duration = Duration::from_secs(10);
 /// Backoff after a conflict of a maintenance write, which usually means that another node has done the same
 /// work.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(200);
@@ -51,7 +51,7 @@ impl Service {
     /// Stores the id ceilings for a change, so that a restore would skip the ids that it reserves. Callers do
     /// not hold the `writer` lock while they wait, so that slow object storage does not delay other changes.
     pub(crate) async fn store_ceilings(&self, append: &Append) -> Result<(), String> {
-        match &self.parts.store_ceilings {
+        match &self.dependencies.store_ceilings {
             Some(store) if !append.reservations.is_empty() => store(&append.reservations).await,
             _ => Ok(()),
         }
@@ -61,17 +61,17 @@ impl Service {
     /// committed. The caller must have stored their ceilings and must hold the `writer` lock.
     pub(crate) async fn write(&self, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {
         self.check_safety().await?;
-        let place = self.place();
+        let topic_leader = self.topic_leader();
         // The append needs the leader epoch at the decision's offset, which is known only if the copy's
         // position is at that offset.
-        if copy.topic != place.topic || copy.position.next != append.expected_offset {
+        if copy.topic != topic_leader.topic || copy.position.next != append.expected_offset {
             return Err(WriteError::Conflict);
         }
         if !append.reservations.is_empty() {
             self.store_reservations(&append.reservations).await?;
         }
         if !append.records.is_empty() {
-            self.append(place, copy, append).await?;
+            self.append(topic_leader, copy, append).await?;
         }
         append.warnings.iter().for_each(|warning| warn!("{}: {warning}", append.audit));
         Ok(())
@@ -80,7 +80,8 @@ impl Service {
     /// Stores the reservations atomically. If they are stored despite an error, the next attempt uses the
     /// reserved id.
     async fn store_reservations(&self, reservations: &[StateWrite]) -> Result<(), WriteError> {
-        self.parts.controller.write_state(reservations, QUICK_TIMEOUT).await.map_err(|code| match code {
+        self.dependencies.controller.write_state(reservations, QUICK_TIMEOUT).await.map_err(|code| match code
+        {
             ErrorCode::INVALID_UPDATE_VERSION => WriteError::Conflict,
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => WriteError::Refused(
                 "It is not authorized to reserve ids. Upgrade the controllers, and allow ClusterAction for \
@@ -94,19 +95,26 @@ impl Service {
     }
 
     /// Sends the records to the leader, which appends them only if its log ends where `copy` does.
-    async fn append(&self, place: TopicLeader, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {
+    async fn append(
+        &self,
+        topic_leader: TopicLeader,
+        copy: &LoadedCopy,
+        append: &Append,
+    ) -> Result<(), WriteError> {
         let mut batch = BatchBuilder::new(0);
-        let now = self.parts.clock.wall();
+        let now = self.dependencies.clock.wall();
         for record in &append.records {
             batch.append(now.0, Some(&record.key), record.value.as_deref(), &[]);
         }
         let request =
             OttlaSchemasRequest { batch: batch.build(), ..request_at(copy.position, SchemasAction::Append) };
-        match self.ask_leader(place, request).await {
+        match self.send_to_leader(topic_leader, request).await {
             Ok(_) => {
                 // Wait for the local copy to apply the change, because lookups by id do not catch up and must
                 // not return a schema that this node has just deleted.
-                let _ = self.reach(place, append.expected_offset + append.records.len() as i64).await;
+                let _ = self
+                    .wait_for_offset(topic_leader, append.expected_offset + append.records.len() as i64)
+                    .await;
                 Ok(())
             }
             Err(Failure { code: Some(ErrorCode::OFFSET_OUT_OF_RANGE), end, reason }) => {
@@ -114,7 +122,7 @@ impl Service {
                     // The log has lost records, and the copy will be loaded again.
                     return Err(WriteError::Failed(reason));
                 }
-                self.reach(place, end).await.map_err(WriteError::Failed)?;
+                self.wait_for_offset(topic_leader, end).await.map_err(WriteError::Failed)?;
                 Err(WriteError::Conflict)
             }
             Err(Failure { code: None | Some(ErrorCode::REQUEST_TIMED_OUT), reason, .. }) => {
@@ -133,9 +141,9 @@ impl Service {
     /// because it would not see our new ids in time.
     async fn check_safety(&self) -> Result<(), WriteError> {
         const GROUP: &str = SchemaRegistryConfig::GROUP;
-        let image = self.parts.image.get();
-        if let Some(danger) = topic::unsafe_config_message(&image, &self.parts.replicas.config()) {
-            return Err(WriteError::Refused(danger));
+        let image = self.dependencies.image.get();
+        if let Some(problem) = topic::unsafe_config_message(&image, &self.dependencies.replicas.config()) {
+            return Err(WriteError::Refused(problem));
         }
         if image.topic(OFFSETS_TOPIC).is_none() {
             return Ok(());
@@ -147,7 +155,7 @@ impl Service {
             .coordinator_of(OFFSETS_TOPIC, GROUP)
             .ok_or_else(|| unknown("Its partition of __consumer_offsets has no leader. Start all brokers"))?;
         let request = SchemasAction::CheckGroup.request();
-        match self.ask(coordinator, request).await {
+        match self.send_to_broker(coordinator, request).await {
             Ok(_) => Ok(()),
             Err(failure) if failure.code == Some(ErrorCode::NON_EMPTY_GROUP) => {
                 Err(WriteError::Refused(format!(
@@ -161,21 +169,21 @@ impl Service {
     /// Runs the background work that protects ids: the claim on the topic, and the maintenance writes. Never
     /// returns.
     pub(crate) async fn run_maintenance(self: Arc<Self>) {
-        tokio::join!(self.claim_topic(), self.write_upkeep_unless_mirrored());
+        tokio::join!(self.claim_topic(), self.write_maintenance_unless_mirrored());
     }
 
     /// Runs the maintenance writes, except while `_schemas` is a read-only mirror topic. They restart after
     /// the cutover, because the mirror has brought in the ids of another registry.
-    async fn write_upkeep_unless_mirrored(&self) {
+    async fn write_maintenance_unless_mirrored(&self) {
         let is_read_only = |image: &Image| {
             let mirror = TopicMirror::of(image.topic_config(SchemaRegistryConfig::TOPIC));
             mirror.is_some_and(|mirror| mirror.state.is_read_only())
         };
-        let mut images = self.parts.image.watch();
+        let mut images = self.dependencies.image.watch();
         loop {
             images.until(|image| !is_read_only(image)).await;
             tokio::select! {
-                () = Box::pin(self.write_upkeep()) => return,
+                () = Box::pin(self.write_maintenance()) => return,
                 _ = images.until(is_read_only) => {}
             }
         }
@@ -185,44 +193,44 @@ impl Service {
     /// registry itself.
     async fn claim_topic(&self) {
         loop {
-            let place = self.place();
+            let topic_leader = self.topic_leader();
             // An append at the offset -1, without a batch, only makes the claim.
             let claim = SchemasAction::Append.request().with_offset(-1);
             // Errors are ignored, because the reads already report an unresponsive leader.
-            let _ = self.ask_leader(place, claim).await;
-            let _ = timeout(CLAIM_PAUSE, self.moved_from(place)).await;
+            let _ = self.send_to_leader(topic_leader, claim).await;
+            let _ = timeout(CLAIM_PAUSE, self.wait_for_leader_change(topic_leader)).await;
         }
     }
 
     /// After each load of the topic, writes the maintenance records and reservations that the core requests.
-    async fn write_upkeep(&self) {
+    async fn write_maintenance(&self) {
         let mut copies = self.copy.subscribe();
         let mut finished = Weak::new();
-        let trouble = WarnEachMinute::default();
+        let ceiling_warning = WarnEachMinute::default();
         loop {
             let is_new = |copy: &LoadedCopy| Arc::as_ptr(&copy.registry) != finished.as_ptr();
             let waited = copies.wait_for(|copy| copy.as_ref().is_some_and(is_new)).await.map(|it| it.clone());
             let Ok(Some(copy)) = waited else { return };
-            let reservations = self.parts.image.get().configs.broker_default().clone();
+            let reservations = self.dependencies.image.get().configs.broker_default().clone();
             let Some(append) = block_in_place(|| copy.registry.next_maintenance(&reservations)) else {
                 finished = Arc::downgrade(&copy.registry);
                 continue;
             };
             if let Err(why) = self.store_ceilings(&append).await {
-                if trouble.warns(self.parts.clock.ticks()) {
+                if ceiling_warning.warns(self.dependencies.clock.ticks()) {
                     warn!("The schema registry cannot reserve ids, so it may not detect lost ones: {why}");
                 }
                 drop(copy);
-                sleep(UPKEEP_PAUSE).await;
+                sleep(MAINTENANCE_BACKOFF).await;
                 continue;
             }
-            let turn = self.writer.lock().await;
+            let writer_guard = self.writer.lock().await;
             let written = self.write(&copy, &append).await;
-            drop((turn, copy));
+            drop((writer_guard, copy));
             match written {
                 Ok(()) => info!("Schema registry maintenance: {}", append.audit),
                 Err(WriteError::Conflict) => sleep(CONFLICT_PAUSE).await,
-                Err(_) => sleep(UPKEEP_PAUSE).await,
+                Err(_) => sleep(MAINTENANCE_BACKOFF).await,
             }
         }
     }

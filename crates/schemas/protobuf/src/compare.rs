@@ -11,18 +11,23 @@ use ottla_schema_format::{
 use crate::types::{FieldType, Kind, Label, MessageType, Scalar, TypeTable};
 
 pub(crate) fn schemas(reader: &TypeTable, writer: &TypeTable) -> Comparison {
-    let mut comparer =
-        Comparer { reader, writer, found: Comparison::default(), pending: Vec::new(), seen: HashSet::new() };
+    let mut comparer = Comparer {
+        reader,
+        writer,
+        comparison: Comparison::default(),
+        pending: Vec::new(),
+        seen: HashSet::new(),
+    };
     if let Err(Invalid(error)) = comparer.run() {
         comparer.problem(error);
     }
-    comparer.found
+    comparer.comparison
 }
 
 struct Comparer<'a> {
     reader: &'a TypeTable,
     writer: &'a TypeTable,
-    found: Comparison,
+    comparison: Comparison,
     /// Pairs of the reader's and the writer's messages that remain to be compared.
     pending: Vec<(usize, usize)>,
     seen: HashSet<(usize, usize)>,
@@ -70,28 +75,28 @@ impl Comparer<'_> {
     fn fields(&mut self, reader: &MessageType, writer: &MessageType) {
         let numbers: HashMap<_, _> = writer.fields.iter().map(|field| (&field.name, field.number)).collect();
         for read in &reader.fields {
-            let place = format!("The field {}.{} ({})", reader.name, read.name, read.number);
+            let field_label = format!("The field {}.{} ({})", reader.name, read.name, read.number);
             let written = writer.field(read.number);
             if read.label == Label::Required && written.is_none_or(|written| written.label != Label::Required)
             {
                 self.problem(format!(
-                    "{place} is required in the reader's schema, but not in the writer's schema."
+                    "{field_label} is required in the reader's schema, but not in the writer's schema."
                 ));
             }
             if let Some(number) = numbers.get(&read.name).filter(|&&number| number != read.number) {
                 self.warn(format!(
-                    "{place} has the number {number} in the writer's schema, so it loses its values."
+                    "{field_label} has the number {number} in the writer's schema, so it loses its values."
                 ));
             }
             if let Some(written) = written {
-                self.kinds(&place, read.kind, written.kind);
-                self.labels(&place, read, written);
+                self.kinds(&field_label, read.kind, written.kind);
+                self.labels(&field_label, read, written);
             }
         }
     }
 
     /// Compares the types of a field. Another encoding is a problem, and a narrower range is a warning.
-    fn kinds(&mut self, place: &str, read: Kind, written: Kind) {
+    fn kinds(&mut self, field_label: &str, read: Kind, written: Kind) {
         let Self { reader, writer, .. } = *self;
         let change = || {
             let name = |types: &TypeTable, kind| {
@@ -103,7 +108,7 @@ impl Comparer<'_> {
             };
             let read = name(reader, read);
             format!(
-                "{place} is {read} in the reader's schema, but {} in the writer's schema.",
+                "{field_label} is {read} in the reader's schema, but {} in the writer's schema.",
                 name(writer, written)
             )
         };
@@ -129,8 +134,8 @@ impl Comparer<'_> {
     }
 
     /// Checks a field that is repeated in only one of the schemas.
-    fn labels(&mut self, place: &str, read: &FieldType, written: &FieldType) {
-        let only_in = |side| format!("{place} is repeated only in the {side}'s schema.");
+    fn labels(&mut self, field_label: &str, read: &FieldType, written: &FieldType) {
+        let only_in = |side| format!("{field_label} is repeated only in the {side}'s schema.");
         match (read.label, written.label) {
             (Label::Repeated, Label::Optional | Label::Required) if written.kind.is_packable() => {
                 self.problem(only_in("reader") + " A labeled numeric field cannot become repeated.");
@@ -177,13 +182,13 @@ impl Comparer<'_> {
     }
 
     fn problem(&mut self, text: String) {
-        self.found.problems.push(text);
-        self.found.problems.truncate(MAX_FINDINGS);
+        self.comparison.problems.push(text);
+        self.comparison.problems.truncate(MAX_FINDINGS);
     }
 
     fn warn(&mut self, text: String) {
-        self.found.warnings.push(text);
-        self.found.warnings.truncate(MAX_FINDINGS);
+        self.comparison.warnings.push(text);
+        self.comparison.warnings.truncate(MAX_FINDINGS);
     }
 }
 

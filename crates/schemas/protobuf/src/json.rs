@@ -44,8 +44,13 @@ pub(crate) fn decode(
     max_bytes: usize,
 ) -> Result<String, Invalid> {
     let budget = max_bytes.saturating_mul(COST_PER_BYTE).saturating_add(BASE_COST + 4 * payload.len());
-    let mut builder =
-        Builder { types, pool, widest: max_field_count(types), budget: StepBudget::new(budget), max_bytes };
+    let mut builder = Builder {
+        types,
+        pool,
+        max_fields: max_field_count(types),
+        budget: StepBudget::new(budget),
+        max_bytes,
+    };
     let value = builder.build(message, payload, MAX_DEPTH)?;
     let mut out = LimitedBuffer { bytes: Vec::new(), max_bytes };
     match serde_json::to_writer(&mut out, &value) {
@@ -154,7 +159,7 @@ fn too_large(max_bytes: usize) -> Invalid {
 struct Builder<'a> {
     types: &'a TypeTable,
     pool: &'a Pool,
-    widest: usize,
+    max_fields: usize,
     budget: StepBudget,
     max_bytes: usize,
 }
@@ -168,10 +173,10 @@ impl Builder<'_> {
     ) -> Result<DynamicMessage, Invalid> {
         // The library copies strings, and copies the content of an `Any` again at each level.
         self.spend(payload.len())?;
-        self.weigh(message, payload, depth_left)?;
+        self.charge_message(message, payload, depth_left)?;
         let value = DynamicMessage::decode(self.pool.messages[message].clone(), payload)
             .map_err(|error| Invalid(format!("The payload cannot be decoded: {error}.")))?;
-        self.try_anys(&value, depth_left)?;
+        self.charge_anys(&value, depth_left)?;
         Ok(value)
     }
 
@@ -180,9 +185,9 @@ impl Builder<'_> {
     }
 
     /// Charges the cost of a validated message to the budget.
-    fn weigh(&mut self, message: usize, mut rest: &[u8], depth_left: usize) -> Result<(), Invalid> {
+    fn charge_message(&mut self, message: usize, mut rest: &[u8], depth_left: usize) -> Result<(), Invalid> {
         let message = &self.types.messages[message];
-        self.spend(if message.is_map_entry { self.widest } else { message.fields.len() })?;
+        self.spend(if message.is_map_entry { self.max_fields } else { message.fields.len() })?;
         self.spend(if rest.is_empty() || message.is_map_entry { 0 } else { MESSAGE_COST })?;
         while let Some((number, wire_type, raw)) = wire::field(&mut rest) {
             let field = message.field(number);
@@ -191,7 +196,7 @@ impl Builder<'_> {
             let WireValue::Bytes(bytes) = raw else { continue };
             let unknown_group = (wire_type == wire::START_GROUP).then_some(0);
             if let Some(inner) = field.map_or(unknown_group, |field| field.kind.message()) {
-                self.weigh(inner, bytes, depth_left.checked_sub(1).ok_or_else(check::too_deep)?)?;
+                self.charge_message(inner, bytes, depth_left.checked_sub(1).ok_or_else(check::too_deep)?)?;
             } else if let Some(packed) = field.filter(|field| field.kind.is_packable()) {
                 let count = match packed.kind.wire_type() {
                     wire::VARINT => bytes.iter().filter(|&&byte| byte < 0x80).count(),
@@ -208,9 +213,9 @@ impl Builder<'_> {
     ///
     /// This cannot be estimated from the payload's bytes, because an `Any` may arrive in several parts that
     /// are merged.
-    fn try_anys(&mut self, message: &DynamicMessage, depth_left: usize) -> Result<(), Invalid> {
+    fn charge_anys(&mut self, message: &DynamicMessage, depth_left: usize) -> Result<(), Invalid> {
         if message.descriptor().full_name() != "google.protobuf.Any" {
-            return message.fields().try_for_each(|(_, value)| self.try_anys_in(value, depth_left));
+            return message.fields().try_for_each(|(_, value)| self.charge_anys_in(value, depth_left));
         }
         let url = message.get_field_by_number(1);
         let url = url.as_deref().and_then(Value::as_str).unwrap_or("");
@@ -223,11 +228,13 @@ impl Builder<'_> {
         self.build(inner, payload, depth_left.checked_sub(1).ok_or_else(check::too_deep)?).map(drop)
     }
 
-    fn try_anys_in(&mut self, value: &Value, depth_left: usize) -> Result<(), Invalid> {
+    fn charge_anys_in(&mut self, value: &Value, depth_left: usize) -> Result<(), Invalid> {
         match value {
-            Value::Message(inner) => self.try_anys(inner, depth_left.saturating_sub(1)),
-            Value::List(items) => items.iter().try_for_each(|item| self.try_anys_in(item, depth_left)),
-            Value::Map(entries) => entries.values().try_for_each(|item| self.try_anys_in(item, depth_left)),
+            Value::Message(inner) => self.charge_anys(inner, depth_left.saturating_sub(1)),
+            Value::List(items) => items.iter().try_for_each(|item| self.charge_anys_in(item, depth_left)),
+            Value::Map(entries) => {
+                entries.values().try_for_each(|item| self.charge_anys_in(item, depth_left))
+            }
             _ => Ok(()),
         }
     }

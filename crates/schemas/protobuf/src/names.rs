@@ -22,7 +22,7 @@ pub(crate) type Symbols = HashMap<String, Vec<Symbol>>;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Symbol {
     pub(crate) file: usize,
-    pub(crate) meaning: SymbolKind,
+    pub(crate) kind: SymbolKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(crate) struct NameResolver {
     /// This file, its imports, and their public imports.
     pub(crate) visible: HashSet<usize>,
     /// The imports that are neither references nor built in. They only matter if a name is not found.
-    pub(crate) missing: Vec<String>,
+    pub(crate) missing_imports: Vec<String>,
     pub(crate) steps: RefCell<StepBudget>,
 }
 
@@ -48,12 +48,12 @@ impl NameResolver {
         self.steps.borrow_mut().take(steps)
     }
 
-    pub(crate) fn declare(&mut self, full_name: &str, meaning: SymbolKind) -> Result<(), Invalid> {
+    pub(crate) fn declare(&mut self, full_name: &str, kind: SymbolKind) -> Result<(), Invalid> {
         let symbols = self.symbols.entry(full_name.to_owned()).or_default();
         if symbols.last().is_some_and(|symbol| symbol.file == self.file) {
             refuse!("The name {full_name} is declared twice.");
         }
-        symbols.push(Symbol { file: self.file, meaning });
+        symbols.push(Symbol { file: self.file, kind });
         self.charge_steps(1 + full_name.len() / 16)
     }
 
@@ -77,7 +77,7 @@ impl NameResolver {
             return Ok(kind);
         }
         let place = if scope.is_empty() { "the file" } else { scope };
-        match self.missing.first() {
+        match self.missing_imports.first() {
             Some(import) => {
                 refuse!(
                     "The type {name:.200} in {place} is unknown. \
@@ -112,9 +112,9 @@ impl NameResolver {
             self.charge_steps(1 + (scope.len() + name.len()) / 64)?;
             if let Some((full_name, symbols)) = self.symbols.get_key_value(&join(scope, name)) {
                 self.charge_steps(symbols.len() / 4)?;
-                let is_found = |symbol: &&Symbol| self.visible.contains(&symbol.file) && fits(symbol.meaning);
+                let is_found = |symbol: &&Symbol| self.visible.contains(&symbol.file) && fits(symbol.kind);
                 if let Some(symbol) = symbols.iter().rfind(is_found) {
-                    return Ok(Some((full_name, symbol.meaning)));
+                    return Ok(Some((full_name, symbol.kind)));
                 }
             }
             if scope.is_empty() {

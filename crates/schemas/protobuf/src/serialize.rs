@@ -16,19 +16,19 @@ use crate::{
 
 /// Returns the descriptor of the file that was linked last, in base64.
 pub(crate) fn base64(linker: &Linker<'_>, mut file: File) -> Result<String, Invalid> {
-    let completer = DescriptorResolver(linker);
+    let resolver = DescriptorResolver(linker);
     let package = &file.package;
     // A descriptor needs a name, and a schema has none.
     file.name = "default".into();
-    completer.options(package, "FileOptions", &mut file.options)?;
-    completer.scope(package, &mut file.messages, &mut file.enums, &mut file.extensions)?;
+    resolver.options(package, "FileOptions", &mut file.options)?;
+    resolver.scope(package, &mut file.messages, &mut file.enums, &mut file.extensions)?;
     for service in &mut file.services {
         let scope = &join(package, &service.name);
-        completer.options(package, "ServiceOptions", &mut service.options)?;
+        resolver.options(package, "ServiceOptions", &mut service.options)?;
         for method in &mut service.methods {
-            completer.options(scope, "MethodOptions", &mut method.options)?;
-            method.input = completer.message_name(scope, &method.input)?;
-            method.output = completer.message_name(scope, &method.output)?;
+            resolver.options(scope, "MethodOptions", &mut method.options)?;
+            method.input = resolver.message_name(scope, &method.input)?;
+            method.output = resolver.message_name(scope, &method.output)?;
         }
     }
     Ok(STANDARD.encode(file.encode_to_vec()))

@@ -60,15 +60,15 @@ impl<'a> Envelope<'a> {
 
     /// Returns the indexes of a Protobuf message, and its payload. `None` if the indexes are malformed.
     #[inline]
-    pub fn message<'r>(&self, room: &'r mut Indexes) -> Option<(&'r [usize], &'a [u8])> {
+    pub fn message<'r>(&self, buffer: &'r mut Indexes) -> Option<(&'r [usize], &'a [u8])> {
         let mut rest = self.in_header.unwrap_or(self.payload);
         let count = take_varint(&mut rest)?;
         // A single 0 is shorthand for the first message.
-        room[0] = 0;
-        for index in room.get_mut(..count)? {
+        buffer[0] = 0;
+        for index in buffer.get_mut(..count)? {
             *index = take_varint(&mut rest)?;
         }
-        Some((&room[..count.max(1)], if self.in_header.is_some() { self.payload } else { rest }))
+        Some((&buffer[..count.max(1)], if self.in_header.is_some() { self.payload } else { rest }))
     }
 }
 
@@ -110,8 +110,8 @@ mod tests {
     use super::*;
 
     fn message(header: Option<&[u8]>, data: &[u8]) -> Option<(Vec<usize>, Vec<u8>)> {
-        let mut room = [9; MAX_DEPTH];
-        let (indexes, payload) = Envelope::split(header, data)?.message(&mut room)?;
+        let mut buffer = [9; MAX_DEPTH];
+        let (indexes, payload) = Envelope::split(header, data)?.message(&mut buffer)?;
         Some((indexes.into(), payload.into()))
     }
 

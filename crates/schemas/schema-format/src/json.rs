@@ -41,7 +41,7 @@ impl Json {
 
     /// Parses the next value from the remainder of a text that is known to be valid.
     fn take(rest: &mut &str, depth_left: usize) -> Result<Self, Invalid> {
-        *rest = rest.trim_start_matches(is_gap);
+        *rest = rest.trim_start_matches(is_separator);
         Ok(match rest.bytes().next() {
             Some(b'[' | b'{') if depth_left == 0 => {
                 return Err(Invalid(format!("The JSON is nested deeper than {MAX_DEPTH} levels.")));
@@ -90,13 +90,13 @@ fn no_json(error: serde_json::Error) -> Invalid {
 }
 
 /// True for the characters between two values.
-fn is_gap(character: char) -> bool {
+fn is_separator(character: char) -> bool {
     WHITE_SPACE.contains(&character) || matches!(character, ',' | ':')
 }
 
 /// True if an array or an object ends here. Consumes the separators, and the closing bracket if there is one.
 fn take_end(rest: &mut &str) -> bool {
-    *rest = rest.trim_start_matches(is_gap);
+    *rest = rest.trim_start_matches(is_separator);
     rest.strip_prefix([']', '}']).map(|after| *rest = after).is_some() || rest.is_empty()
 }
 
@@ -108,7 +108,7 @@ fn take_string(rest: &mut &str) -> Result<String, Invalid> {
 }
 
 fn take_word<'a>(rest: &mut &'a str) -> &'a str {
-    let end = rest.find(|next| is_gap(next) || matches!(next, ']' | '}')).unwrap_or(rest.len());
+    let end = rest.find(|next| is_separator(next) || matches!(next, ']' | '}')).unwrap_or(rest.len());
     let (word, after) = rest.split_at(end);
     *rest = after;
     word
@@ -172,10 +172,10 @@ fn plain_string_len(text: &str) -> Option<usize> {
 /// Merges members with the same key, keeping the first position and the last value.
 fn without_repetitions(all: Vec<(String, Json)>) -> Vec<(String, Json)> {
     let mut members: Vec<(String, Json)> = Vec::with_capacity(all.len());
-    let mut places = HashMap::new();
+    let mut positions = HashMap::new();
     for (key, value) in all {
-        let place = *places.entry(key.clone()).or_insert(members.len());
-        match members.get_mut(place) {
+        let position = *positions.entry(key.clone()).or_insert(members.len());
+        match members.get_mut(position) {
             Some(earlier) => earlier.1 = value,
             None => members.push((key, value)),
         }

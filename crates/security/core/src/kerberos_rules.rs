@@ -80,8 +80,8 @@ impl Rule {
     fn parse(text: &str) -> Option<Self> {
         // The groups are: 1 `DEFAULT`, 2 the number of components, 3 the format, 4 the filter, 5 and 6 the
         // pattern and replacement of the substitution, 7 its flag `g`, and 8 the case.
-        let found = RULE.captures(text)?;
-        let part = |index| found.get(index).map(|part| part.as_str());
+        let captures = RULE.captures(text)?;
+        let part = |index| captures.get(index).map(|part| part.as_str());
         if part(1).is_some() {
             return Some(Self::Default);
         }
@@ -126,7 +126,7 @@ impl Rule {
             Some(Substitution { pattern, replacement, is_global }) => {
                 // A limit of 0 replaces all matches.
                 let limit = if *is_global { 0 } else { 1 };
-                let replaced = |found: &fancy_regex::Captures<'_, str>| replace(replacement, found);
+                let replaced = |captures: &fancy_regex::Captures<'_, str>| replace(replacement, captures);
                 pattern.try_replacen(&name, limit, replaced).map(String::from)
             }
         };

@@ -68,9 +68,9 @@ impl PrincipalRules {
         let mut rest = text.trim();
         while !rest.is_empty() {
             // The groups are: 1 `DEFAULT`, 2 the pattern, 3 the replacement, and 4 the case.
-            let found = RULE.captures(rest).ok_or_else(|| format!("Invalid rule: `{rest}`"))?;
-            let part = |index| found.get(index).map_or("", |part| part.as_str());
-            rules.push(if found.get(1).is_some() {
+            let captures = RULE.captures(rest).ok_or_else(|| format!("Invalid rule: `{rest}`"))?;
+            let part = |index| captures.get(index).map_or("", |part| part.as_str());
+            rules.push(if captures.get(1).is_some() {
                 Rule::Default
             } else {
                 let pattern = java_pattern::whole(part(2));
@@ -92,9 +92,9 @@ impl PrincipalRules {
     /// Kafka's message if no rule matches, or a message if a rule exceeds the backtracking limit. The
     /// connection must then be refused.
     pub fn user(&self, name: &str) -> Result<String, String> {
-        let found = self.rules.iter().find_map(|rule| rule.apply(name));
-        let found = found.ok_or_else(|| format!("No rules apply to {name}, rules {}", self.text))?;
-        found.map_err(|error| java_pattern::failure(name, &error))
+        let mapped = self.rules.iter().find_map(|rule| rule.apply(name));
+        let mapped = mapped.ok_or_else(|| format!("No rules apply to {name}, rules {}", self.text))?;
+        mapped.map_err(|error| java_pattern::failure(name, &error))
     }
 }
 

@@ -93,7 +93,7 @@ pub struct Quotas {
     /// 0 while no quotas are configured. Otherwise, it changes whenever connections must refresh their cached
     /// [`ClientQuotas`] by calling [`client`](Self::client) again.
     generation: AtomicU64,
-    books: Mutex<QuotaState>,
+    state: Mutex<QuotaState>,
     exempt: OnceLock<Usage>,
 }
 
@@ -104,7 +104,7 @@ struct QuotaState {
     /// True if any user or client quota is configured.
     is_used: bool,
     /// One entry for each type in [`QuotaType::ALL`].
-    books: [QuotaTypeState; QuotaType::ALL.len()],
+    by_type: [QuotaTypeState; QuotaType::ALL.len()],
 }
 
 /// The configured limits and the measured usage for one quota type.
@@ -152,42 +152,43 @@ impl Quotas {
 
     /// Replaces the quotas. The records are those of the metadata image.
     pub fn update<'a>(&self, records: impl Iterator<Item = &'a ClientQuotaRecord> + Clone) {
-        let mut books = self.lock();
-        for (kind, book) in QuotaType::ALL.into_iter().zip(&mut books.books) {
-            book.limits = Limits::of(kind.key(), records.clone());
-            for (group, usage) in book.groups.iter() {
-                usage.set_limit(book.limits.of_group(group));
+        let mut state = self.lock();
+        for (kind, type_state) in QuotaType::ALL.into_iter().zip(&mut state.by_type) {
+            type_state.limits = Limits::of(kind.key(), records.clone());
+            for (group, usage) in type_state.groups.iter() {
+                usage.set_limit(type_state.limits.of_group(group));
             }
             // Drop the groups that no longer have a limit. In-flight requests may still use them, but are not
             // throttled.
-            book.groups.keep(|usage| usage.is_limited());
+            type_state.groups.retain(|usage| usage.is_limited());
         }
         let mutations = Limits::of(mutations::KEY, records);
-        books.is_used = !mutations.is_empty() || books.books.iter().any(|book| !book.limits.is_empty());
-        self.bump_generation(&mut books);
+        state.is_used =
+            !mutations.is_empty() || state.by_type.iter().any(|type_state| !type_state.limits.is_empty());
+        self.bump_generation(&mut state);
     }
 
     /// Returns the quotas of a client. As in Kafka, a missing client id is treated as the empty string.
     #[must_use]
     pub fn client(&self, user: &str, client_id: &str, now: Millis) -> ClientQuotas {
-        let mut books = self.lock();
-        let mut has_forgotten = false;
-        let usages = books.books.each_mut().map(|book| {
-            if book.limits.is_empty() {
+        let mut state = self.lock();
+        let mut has_evicted = false;
+        let usages = state.by_type.each_mut().map(|type_state| {
+            if type_state.limits.is_empty() {
                 return None;
             }
-            let group = book.limits.group(user, client_id);
+            let group = type_state.limits.group(user, client_id);
             // A client without a limit does not need an entry in the map.
-            let limit = book.limits.of_group(&group)?;
+            let limit = type_state.limits.of_group(&group)?;
             let new = || {
                 Arc::new(Usage::new(self.window, Some(limit), now).with_throttle_window(self.throttle_window))
             };
-            let (usage, forgot) = book.groups.get_or_insert(group, now, new);
-            has_forgotten |= forgot;
+            let (usage, forgot) = type_state.groups.get_or_insert(group, now, new);
+            has_evicted |= forgot;
             Some(usage.clone())
         });
-        if has_forgotten {
-            self.bump_generation(&mut books);
+        if has_evicted {
+            self.bump_generation(&mut state);
         }
         ClientQuotas { generation: self.generation(), usages }
     }
@@ -195,12 +196,12 @@ impl Quotas {
     /// Returns each group of clients that share a quota of this type, with its usage.
     #[must_use]
     pub fn used(&self, kind: QuotaType, now: Millis) -> Vec<(QuotaGroup, Arc<Usage>)> {
-        let mut books = self.lock();
-        let groups = &mut books.books[kind as usize].groups;
-        let has_forgotten = groups.forget_idle(now);
+        let mut state = self.lock();
+        let groups = &mut state.by_type[kind as usize].groups;
+        let has_evicted = groups.forget_idle(now);
         let used = groups.iter().map(|(group, usage)| (group.clone(), usage.clone())).collect();
-        if has_forgotten {
-            self.bump_generation(&mut books);
+        if has_evicted {
+            self.bump_generation(&mut state);
         }
         used
     }
@@ -212,13 +213,13 @@ impl Quotas {
     }
 
     /// Makes all connections refresh their cached [`ClientQuotas`].
-    fn bump_generation(&self, books: &mut QuotaState) {
-        books.changes += 1;
-        self.generation.store(if books.is_used { books.changes } else { 0 }, Ordering::Release);
+    fn bump_generation(&self, state: &mut QuotaState) {
+        state.changes += 1;
+        self.generation.store(if state.is_used { state.changes } else { 0 }, Ordering::Release);
     }
 
     fn lock(&self) -> MutexGuard<'_, QuotaState> {
-        self.books.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -294,7 +295,7 @@ mod tests {
         let usage = client();
         let usage = usage.of(QuotaType::Produce).expect("has quotas");
         let ms = usage.charge(NOW, 100_000.0);
-        usage.throttled(NOW, ms);
+        usage.record_throttle(NOW, ms);
         for number in 0..3 * groups::MAX_GROUPS {
             let _ = quotas.client("ann", &format!("client-{number}"), Millis(NOW.0 + number as i64));
         }

@@ -63,7 +63,7 @@ pub fn sign(mut request: OttlaActAsRequest, image: &Image, nodes: &[NodeId]) -> 
 
 /// True if the request's user and address were signed by someone with access to the metadata log.
 pub fn is_from_node(request: &OttlaActAsRequest, image: &Image) -> bool {
-    proves(&request.proof, &[&request.principal, request.address.as_bytes()], image)
+    verify_proof(&request.proof, &[&request.principal, request.address.as_bytes()], image)
 }
 
 /// Same as [`sign`] for an Envelope of the node `sender`. The proof also covers the inner request.
@@ -79,19 +79,19 @@ pub fn sign_envelope(mut envelope: EnvelopeRequest, image: &Image, sender: NodeI
 /// True if the Envelope was signed by someone with access to the metadata log.
 pub fn is_envelope_from_node(envelope: &EnvelopeRequest, image: &Image) -> bool {
     let proof = envelope.unknown_tagged_fields.get(&PROOF_TAG);
-    proof.is_some_and(|proof| proves(proof, &[ENVELOPE, &digest(envelope)], image))
+    proof.is_some_and(|proof| verify_proof(proof, &[ENVELOPE, &digest(envelope)], image))
 }
 
 /// Hashes the Envelope, so that a large request is read only once rather than once per signature.
 fn digest(envelope: &EnvelopeRequest) -> Vec<u8> {
     let principal = envelope.request_principal.as_deref().unwrap_or_default();
     let relay = envelope.unknown_tagged_fields.get(&RelaySender::TAG).map_or(&[][..], |it| &it[..]);
-    chain(ENVELOPE, &[principal, &envelope.client_host_address, relay, &envelope.request_data])
+    chained_hmac(ENVELOPE, &[principal, &envelope.client_host_address, relay, &envelope.request_data])
 }
 
 /// Computes an HMAC of several fields by using the HMAC of each field as the key for the next, so that the
 /// boundaries between the fields are covered too.
-fn chain(key: &[u8], fields: &[&[u8]]) -> Vec<u8> {
+fn chained_hmac(key: &[u8], fields: &[&[u8]]) -> Vec<u8> {
     fields.iter().fold(key.to_vec(), |key, field| Hash::Sha256.hmac(&key, field))
 }
 
@@ -99,7 +99,7 @@ fn proof(fields: &[&[u8]], image: &Image, nodes: &[NodeId]) -> Bytes {
     nodes.iter().filter_map(|id| signature(fields, image, *id)).take(MAX_SIGNATURES).flatten().collect()
 }
 
-fn proves(proof: &[u8], fields: &[&[u8]], image: &Image) -> bool {
+fn verify_proof(proof: &[u8], fields: &[&[u8]], image: &Image) -> bool {
     proof.chunks_exact(SIGNATURE_BYTES).take(MAX_SIGNATURES).any(|given| {
         let id = (&given[..4]).get_i32();
         signature(fields, image, id).is_some_and(|expected| expected.ct_eq(given).into())
@@ -114,7 +114,7 @@ fn signature(fields: &[&[u8]], image: &Image, id: NodeId) -> Option<Vec<u8>> {
     // Only Ottla's incarnation ids (UUID version 8) are secret. Apache Kafka logs its own, and that of a
     // stopped controller is all zeros.
     let key = key.filter(|key| key.get_version_num() == 8)?;
-    Some([&id.to_be_bytes()[..], &chain(key.as_bytes(), fields)].concat())
+    Some([&id.to_be_bytes()[..], &chained_hmac(key.as_bytes(), fields)].concat())
 }
 
 #[cfg(test)]

@@ -91,12 +91,12 @@ pub(crate) fn distinguished_name(name: &Name) -> String {
 }
 
 fn attribute(attribute: &AttributeTypeAndValue) -> String {
-    let number = attribute.oid.to_string();
-    let keyword = KEYWORDS.iter().find(|(known, _)| *known == number).map(|(_, keyword)| keyword);
+    let oid = attribute.oid.to_string();
+    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| keyword);
     match (keyword, text(attribute)) {
         (Some(keyword), Some(text)) => format!("{keyword}={}", escape(&text)),
         _ => {
-            let mut out = format!("{number}=#");
+            let mut out = format!("{oid}=#");
             for byte in attribute.value.to_der().unwrap_or_default() {
                 write!(out, "{byte:02x}").expect("a string takes all");
             }

@@ -90,9 +90,9 @@ impl ResolvesServerCert for Keys {
 impl ResolvesClientCert for Keys {
     /// Prefers a key whose chain names one of the CAs that the server accepts.
     fn resolve(&self, cas: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let known =
+        let has_accepted_ca =
             |key: &CertifiedKey| cas.iter().any(|name| key.cert.iter().any(|one| contains(one, name)));
-        self.choose(schemes, known).or_else(|| self.choose(schemes, |_| true))
+        self.choose(schemes, has_accepted_ca).or_else(|| self.choose(schemes, |_| true))
     }
 
     fn has_certs(&self) -> bool {

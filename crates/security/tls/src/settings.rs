@@ -189,8 +189,8 @@ pub(crate) fn provider(
     }
     let name =
         |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
-    let known: Vec<String> = provider.cipher_suites.iter().map(name).collect();
-    for unknown in config.cipher_suites.iter().filter(|wanted| !known.contains(wanted)) {
+    let supported: Vec<String> = provider.cipher_suites.iter().map(name).collect();
+    for unknown in config.cipher_suites.iter().filter(|wanted| !supported.contains(wanted)) {
         warn!(
             "Listener {listener}: ignoring cipher suite {unknown}, which is unknown, not secure, or of a disabled version"
         );
@@ -200,7 +200,7 @@ pub(crate) fn provider(
     provider.cipher_suites = config.cipher_suites.iter().filter_map(wanted).collect();
     if provider.cipher_suites.is_empty() {
         let problem = "ssl.cipher.suites has no supported cipher suite. The supported suites are";
-        return Err(SettingsError(format!("{problem} {}", known.join(", "))));
+        return Err(SettingsError(format!("{problem} {}", supported.join(", "))));
     }
     Ok(provider)
 }

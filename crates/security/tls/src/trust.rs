@@ -65,7 +65,7 @@ enum PeerRole {
 
 /// The certificates that a peer presents, and the time of the handshake.
 struct Chain<'a> {
-    owner: PeerRole,
+    role: PeerRole,
     end_entity: &'a CertificateDer<'a>,
     intermediates: &'a [CertificateDer<'a>],
     now: UnixTime,

@@ -63,12 +63,12 @@ fn with_inputs<T>(
         return load(&ConfigSources { file: None, environment, overrides, jaas_file, files, memory })
             .map_err(|errors: ConfigErrors| errors.to_string());
     };
-    let shown = path.to_string_lossy();
+    let path_text = path.to_string_lossy();
     let bytes = fs::read(path).map_err(|error| {
-        format!("cannot read the configuration file {shown}: {error}. Without a file argument, a cluster of one node starts")
+        format!("cannot read the configuration file {path_text}: {error}. Without a file argument, a cluster of one node starts")
     })?;
     let text = properties::decode(&bytes);
-    let file = Some(FileText { path: &shown, text: &text });
+    let file = Some(FileText { path: &path_text, text: &text });
     load(&ConfigSources { file, environment, overrides, jaas_file, files, memory })
         .map_err(|errors| errors.to_string())
 }

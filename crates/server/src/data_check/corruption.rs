@@ -82,12 +82,13 @@ pub(super) fn read(
     // The tail of the last segment is torn rather than corrupt if it is shorter than a header, has a
     // plausible header whose batch extends beyond the file, or begins with zeros, which are preallocated
     // space.
-    let mut head = [0; BatchHeader::LEN];
-    let is_short = File::open(&listed.path).and_then(|file| file.read_exact_at(&mut head, position)).is_err();
+    let mut header_bytes = [0; BatchHeader::LEN];
+    let is_short =
+        File::open(&listed.path).and_then(|file| file.read_exact_at(&mut header_bytes, position)).is_err();
     let offsets = listed.base..=listed.base.saturating_add(i32::MAX.into());
-    let is_truncated = BatchHeader::parse(&head)
+    let is_truncated = BatchHeader::parse(&header_bytes)
         .is_ok_and(|it| offsets.contains(&it.base_offset) && position + it.size_in_bytes() as u64 > size);
-    let is_torn = is_last && (is_short || is_truncated || head == [0; BatchHeader::LEN]);
+    let is_torn = is_last && (is_short || is_truncated || header_bytes == [0; BatchHeader::LEN]);
     Ok(if is_torn { SegmentTail::Torn } else { SegmentTail::Corrupt(position) })
 }
 

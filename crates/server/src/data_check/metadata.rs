@@ -26,22 +26,26 @@ struct ReplayedMetadata {
 }
 
 /// Checks the metadata, as far as it can be read. Returns the configuration with the dynamic configs applied.
-pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig {
+pub(super) fn check(static_config: &BrokerConfig, findings: &mut Findings) -> BrokerConfig {
     let name = TopicPartition::new(METADATA_TOPIC, 0).to_string();
-    let dir = Path::new(&fixed.dirs.metadata_log_dir).join(name);
+    let dir = Path::new(&static_config.dirs.metadata_log_dir).join(name);
     let mut replayed = ReplayedMetadata::default();
-    let read = replayed.read(&dir, &mut found.errors).map_err(|error| format!("{}: {error}", dir.display()));
-    let rest = found.ok_or_record(read);
-    if rest == Some(SegmentTail::Clean) && replayed.end == 0 && is_only_voter(fixed) && has_partitions(fixed)
+    let read =
+        replayed.read(&dir, &mut findings.errors).map_err(|error| format!("{}: {error}", dir.display()));
+    let tail = findings.ok_or_record(read);
+    if tail == Some(SegmentTail::Clean)
+        && replayed.end == 0
+        && is_only_voter(static_config)
+        && has_partitions(static_config)
     {
-        found.errors.push(format!(
+        findings.errors.push(format!(
             "The metadata log in {} is missing or empty, so startup would rename all partitions as strays. \
              Restore or mount it",
             dir.display()
         ));
     }
-    if rest == Some(SegmentTail::Torn) {
-        found.warnings.push(format!(
+    if tail == Some(SegmentTail::Torn) {
+        findings.warnings.push(format!(
             "The metadata in {} was checked only up to offset {}, because no intact batch follows. If the \
              node runs, repeat the check. Otherwise, copy the directory first: startup truncates the rest",
             dir.display(),
@@ -49,21 +53,21 @@ pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig 
         ));
     }
     let ReplayedMetadata { image, quorum, end } = &replayed;
-    found.errors.extend(unsupported_features(image));
+    findings.errors.extend(unsupported_features(image));
     let level = image.feature_level(feature::METADATA_VERSION);
-    found.is_from_kafka_3 = Release::named("3.9").is_some_and(|last| (1..=last.level).contains(&level));
-    if fixed.is_controller && *end > 0 {
-        found.warnings.extend(quorum_warning(fixed, quorum, image));
+    findings.is_from_kafka_3 = Release::named("3.9").is_some_and(|last| (1..=last.level).contains(&level));
+    if static_config.is_controller && *end > 0 {
+        findings.warnings.extend(quorum_warning(static_config, quorum, image));
     }
-    found.errors.extend(dynamic_configs::refusals(&Arc::new(fixed.clone()), image));
-    found.warnings.extend(dynamic_configs::outdated(&Image::new(), image, usize::MAX));
-    let mut current =
-        fixed.with_dynamic_configs(image.configs.broker_default(), image.configs.broker(fixed.node_id));
+    findings.errors.extend(dynamic_configs::refusals(&Arc::new(static_config.clone()), image));
+    findings.warnings.extend(dynamic_configs::outdated(&Image::new(), image, usize::MAX));
+    let mut current = static_config
+        .with_dynamic_configs(image.configs.broker_default(), image.configs.broker(static_config.node_id));
     // These settings were already reported as errors by `refusals` above.
     current
         .violations
         .retain(|rule| table::find_broker(rule.key).is_none_or(|it| it.status != Status::Unsupported));
-    found.warnings.extend(dynamic_configs::without_effect(&current, fixed));
+    findings.warnings.extend(dynamic_configs::without_effect(&current, static_config));
     current
 }
 
@@ -83,25 +87,25 @@ impl ReplayedMetadata {
         }
         let segments = inspect::list_segments(dir)?;
         let first = segments.iter().rposition(|segment| segment.base <= self.end).unwrap_or(0);
-        let mut rest = SegmentTail::Clean;
+        let mut tail = SegmentTail::Clean;
         for (at, segment) in segments.iter().enumerate().skip(first) {
             let mut applied = Ok(());
-            rest = corruption::read(segment, at + 1 == segments.len(), &mut |batch| {
+            tail = corruption::read(segment, at + 1 == segments.len(), &mut |batch| {
                 if applied.is_ok() {
-                    applied = self.follow(&batch);
+                    applied = self.apply_log_batch(&batch);
                 }
             })?;
             applied?;
-            if let SegmentTail::Corrupt(position) = rest {
+            if let SegmentTail::Corrupt(position) = tail {
                 errors.push(corruption::describe(segment, position));
                 break;
             }
         }
-        Ok(rest)
+        Ok(tail)
     }
 
     /// Applies a batch of the log, unless the snapshot already covers it.
-    fn follow(&mut self, batch: &Batch) -> Result<(), RaftError> {
+    fn apply_log_batch(&mut self, batch: &Batch) -> Result<(), RaftError> {
         let header = &batch.header;
         if header.base_offset > self.end {
             return Err(RaftError::Gap { from: self.end, to: header.base_offset });

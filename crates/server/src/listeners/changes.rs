@@ -24,7 +24,7 @@ use crate::security::Security;
 /// The broker's listeners, which follow the configuration.
 pub(crate) struct OpenListeners {
     server: Arc<Server>,
-    following: Task,
+    update_task: Task,
 }
 
 /// The dependencies for changing the listeners.
@@ -40,7 +40,7 @@ pub(crate) struct ListenerContext {
 /// The task that keeps the open listeners and the broker's registration in line with the configuration.
 struct ListenerUpdater {
     server: Arc<Server>,
-    links: ListenerContext,
+    context: ListenerContext,
     /// Ports of the open listeners.
     open: Ports,
 }
@@ -48,12 +48,12 @@ struct ListenerUpdater {
 impl OpenListeners {
     /// Serves clients on the bound listeners, and from then on keeps the listeners in line with the
     /// configuration.
-    pub(crate) fn serve(server: Server, bound: Vec<BoundListener>, links: ListenerContext) -> Self {
+    pub(crate) fn serve(server: Server, bound: Vec<BoundListener>, context: ListenerContext) -> Self {
         let server = Arc::new(server);
         let open = endpoints::ports(&bound);
         bound.into_iter().for_each(|bound| accept(&server, bound));
-        let follower = ListenerUpdater { server: server.clone(), links, open };
-        Self { server, following: Task::start("listener-changes", follower.run()) }
+        let updater = ListenerUpdater { server: server.clone(), context, open };
+        Self { server, update_task: Task::start("listener-changes", updater.run()) }
     }
 
     /// Returns a function that closes the connections whose requests wait for a response.
@@ -64,7 +64,7 @@ impl OpenListeners {
 
     /// Closes all listeners, after the requests in flight are answered.
     pub(crate) async fn stop(self) {
-        self.following.stop();
+        self.update_task.stop();
         self.server.stop().await;
     }
 }
@@ -83,19 +83,19 @@ impl ListenerUpdater {
         let mut applied = None;
         let mut may_lack_dirs = true;
         loop {
-            let config = self.links.configs.borrow_and_update().clone();
+            let config = self.context.configs.borrow_and_update().clone();
             if applied.as_ref() != Some(&config.listeners) {
                 self.apply(&config).await;
                 applied = Some(config.listeners.clone());
             }
             let next = endpoints::of_broker(&config, &self.open);
-            let changed = self.links.configs.changed();
-            let is_alive = if next == self.links.advertised {
+            let changed = self.context.configs.changed();
+            let is_alive = if next == self.context.advertised {
                 tokio::select! {
-                    () = self.links.registration.until_dirs_are_missing(), if may_lack_dirs => {
+                    () = self.context.registration.until_dirs_are_missing(), if may_lack_dirs => {
                         // Clearing the list makes the next iteration register again, now with the log
                         // directories.
-                        self.links.advertised.clear();
+                        self.context.advertised.clear();
                         may_lack_dirs = false;
                         true
                     }
@@ -103,8 +103,8 @@ impl ListenerUpdater {
                 }
             } else {
                 tokio::select! {
-                    () = self.links.registration.advertise(next.clone()) => {
-                        self.links.advertised = next;
+                    () = self.context.registration.advertise(next.clone()) => {
+                        self.context.advertised = next;
                         true
                     }
                     // The next iteration advertises the newer listeners.
@@ -119,22 +119,23 @@ impl ListenerUpdater {
 
     /// Closes the listeners that `config` lacks, and opens those that are missing.
     async fn apply(&mut self, config: &Arc<BrokerConfig>) {
-        let wanted = || config.listeners.listeners.iter().filter(|listener| !listener.is_controller);
+        let configured = || config.listeners.listeners.iter().filter(|listener| !listener.is_controller);
         for name in self.server.names() {
-            if wanted().all(|listener| listener.endpoint.name != *name) {
+            if configured().all(|listener| listener.endpoint.name != *name) {
                 info!("Closing listener {name} and its connections, because listeners has changed");
                 self.server.close(&name).await;
                 self.open.remove(&name);
             }
         }
-        let missing: Vec<_> =
-            wanted().filter(|listener| !self.open.contains_key(listener.endpoint.name.as_str())).collect();
+        let missing: Vec<_> = configured()
+            .filter(|listener| !self.open.contains_key(listener.endpoint.name.as_str()))
+            .collect();
         if missing.is_empty() {
             return;
         }
-        self.links.security.update(config.clone()).await;
+        self.context.security.update(config.clone()).await;
         for listener in missing {
-            match bind_one(listener, &self.links.security, &limits(config)).await {
+            match bind_one(listener, &self.context.security, &limits(config)).await {
                 Ok(bound) => {
                     self.open.append(&mut endpoints::ports(std::slice::from_ref(&bound)));
                     accept(&self.server, bound);

@@ -53,9 +53,9 @@ pub(super) fn applies(line: &Metadata<'_>) -> bool {
 
 /// Truncates a line that is too long.
 pub(super) fn truncate(line: &mut String, kind: &Metadata<'_>) {
-    let most = if applies(kind) { MAX_LIMITED_LINE } else { MAX_LINE };
-    if line.len() > most && *kind.level() <= Level::INFO {
-        line.truncate(line.floor_char_boundary(most));
+    let max_len = if applies(kind) { MAX_LIMITED_LINE } else { MAX_LINE };
+    if line.len() > max_len && *kind.level() <= Level::INFO {
+        line.truncate(line.floor_char_boundary(max_len));
         line.push_str("...");
     }
 }
@@ -63,25 +63,25 @@ pub(super) fn truncate(line: &mut String, kind: &Metadata<'_>) {
 impl RateLimiter {
     /// True if the logger may write a line at the monotonic time `now`. Otherwise counts the line as
     /// suppressed.
-    pub(super) fn admits(&self, logger: &'static str, now: Duration) -> bool {
-        let mut outputs = self.0.lock();
+    pub(super) fn try_admit(&self, logger: &'static str, now: Duration) -> bool {
+        let mut usages = self.0.lock();
         let window = now.as_millis() / WINDOW_MS;
-        let output = outputs.entry(logger).or_default();
-        if output.window < window {
-            output.window = window;
-            output.bytes = 0;
+        let usage = usages.entry(logger).or_default();
+        if usage.window < window {
+            usage.window = window;
+            usage.bytes = 0;
         }
-        let runtime = (output.bytes >= WINDOW_BYTES).then(Handle::try_current);
+        let runtime = (usage.bytes >= WINDOW_BYTES).then(Handle::try_current);
         let Some(Ok(runtime)) = runtime else { return true };
         // Extend the exhausted window, so that a flood gets no new allowance until it pauses or is reported.
         // This keeps the output small even for a slow request that logs over many windows.
-        output.window = window + 1;
-        output.suppressed += 1;
-        if output.suppressed == 1 {
-            let outputs = Arc::clone(&self.0);
+        usage.window = window + 1;
+        usage.suppressed += 1;
+        if usage.suppressed == 1 {
+            let usages = Arc::clone(&self.0);
             spawn_job_on(&runtime, async move {
                 tokio::time::sleep(REPORT_AFTER).await;
-                let count = outputs.lock().remove(logger).map_or(0, |output| output.suppressed);
+                let count = usages.lock().remove(logger).map_or(0, |usage| usage.suppressed);
                 tracing::warn!("Suppressed {count} lines of {logger}, because clients trigger too many");
             });
         }
@@ -89,7 +89,7 @@ impl RateLimiter {
     }
 
     /// Counts a written line.
-    pub(super) fn wrote(&self, logger: &'static str, bytes: usize) {
+    pub(super) fn record_written(&self, logger: &'static str, bytes: usize) {
         self.0.lock().entry(logger).or_default().bytes += bytes;
     }
 }
@@ -100,9 +100,9 @@ mod tests {
 
     /// Offers a line of 1000 bytes in each of these milliseconds. Returns the number of written lines.
     fn offer(limits: &RateLimiter, times: std::ops::Range<u64>) -> usize {
-        let admitted = times.filter(|ms| limits.admits("logger", Duration::from_millis(*ms)));
+        let admitted = times.filter(|ms| limits.try_admit("logger", Duration::from_millis(*ms)));
         admitted.fold(0, |count, _| {
-            limits.wrote("logger", 1000);
+            limits.record_written("logger", 1000);
             count + 1
         })
     }

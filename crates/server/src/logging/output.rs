@@ -133,15 +133,15 @@ impl Output {
                 self.has_work.wait(&mut queue);
             }
             let offered = queue.offered;
-            let round = mem::take(&mut queue.next);
-            MutexGuard::unlocked(&mut queue, || self.write_round(&round));
-            queue.unwritten -= round.lines.len();
+            let batch = mem::take(&mut queue.next);
+            MutexGuard::unlocked(&mut queue, || self.write_batch(&batch));
+            queue.unwritten -= batch.lines.len();
             queue.settled = offered;
             self.has_written.notify_all();
         }
     }
 
-    fn write_round(&self, LineBatch { lines, dropped, dropped_audit }: &LineBatch) {
+    fn write_batch(&self, LineBatch { lines, dropped, dropped_audit }: &LineBatch) {
         // Write line by line, because a pipe may interleave larger writes with those of other processes.
         lines.split_inclusive('\n').for_each(|line| self.write_now(line));
         if *dropped > 0 {

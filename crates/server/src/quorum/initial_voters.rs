@@ -22,9 +22,9 @@ pub(super) fn initial_voters(
     if let Some(formatted) = Membership::bootstrap(dir)? {
         return Ok(InitialVoters::Dynamic(formatted.voters));
     }
-    let fixed = &config.quorum.voters;
-    if !fixed.is_empty() {
-        if !fixed.iter().any(|voter| voter.id == config.node_id) {
+    let static_voters = &config.quorum.voters;
+    if !static_voters.is_empty() {
+        if !static_voters.iter().any(|voter| voter.id == config.node_id) {
             bail!(
                 "controller.quorum.voters does not name this controller, node.id {}. Every controller of a static \
                  quorum must be in it",
@@ -41,7 +41,7 @@ pub(super) fn initial_voters(
                 port: voter.port,
             }],
         };
-        return Ok(InitialVoters::Static(fixed.iter().map(voter).collect()));
+        return Ok(InitialVoters::Static(static_voters.iter().map(voter).collect()));
     }
     // No other controller is configured, so this one is the only voter.
     if config.quorum.bootstrap_servers.iter().all(|server| is_own(server, endpoints)) {

@@ -78,12 +78,12 @@ fn request(
 }
 
 /// Asks the controller whether it would create the topic, so that a refusal changes nothing.
-async fn validate(client: &Client, topic: &BucketTopic, wanted: &CreatableTopic) -> Result<(), String> {
+async fn validate(client: &Client, topic: &BucketTopic, creatable: &CreatableTopic) -> Result<(), String> {
     let request =
-        CreateTopicsRequest::default().with_topics(vec![wanted.clone()]).with_timeout_ms(TIMEOUT_MS);
+        CreateTopicsRequest::default().with_topics(vec![creatable.clone()]).with_timeout_ms(TIMEOUT_MS);
     let request = |_| request.clone().with_validate_only(true);
-    let answer = client.call("createTopics", Destination::Controller, request, |_, mut answer| {
-        let result = answer.topics.pop().unwrap_or_default();
+    let response = client.call("createTopics", Destination::Controller, request, |_, mut response| {
+        let result = response.topics.pop().unwrap_or_default();
         if result.error_code == ErrorCode::TOPIC_ALREADY_EXISTS.0 {
             return Ok(None);
         }
@@ -91,7 +91,7 @@ async fn validate(client: &Client, topic: &BucketTopic, wanted: &CreatableTopic)
     });
     // `None` means that the name is taken. Another id means that the controller has ignored the requested
     // one.
-    match answer.await.map_err(|error| format!("the cluster refuses topic {topic}: {error}"))? {
+    match response.await.map_err(|error| format!("the cluster refuses topic {topic}: {error}"))? {
         Some(id) if id == topic.id.0 => Ok(()),
         Some(_) => Err("the active controller cannot bring back topics. Upgrade the controllers".to_owned()),
         None => Err(format!(
@@ -105,12 +105,12 @@ async fn validate(client: &Client, topic: &BucketTopic, wanted: &CreatableTopic)
 /// broker has begun to delete the objects in the meantime.
 async fn stop_purge(bucket: &Bucket, topic: &BucketTopic, epoch: LeaderEpoch) -> Result<(), String> {
     notices::write(bucket, topic.id, NoticeKind::Undeleted, epoch).await?;
-    let mut now = notices::read(bucket, topic.id).await?;
+    let mut current = notices::read(bucket, topic.id).await?;
     // A purge deletes all notices when it finishes, so if ours is gone, the topic has been purged.
-    let has_ended = now.undeleted.is_none();
+    let has_ended = current.undeleted.is_none();
     // Judge the purge without the new notice, whose epoch would invalidate a `Purged` notice.
-    now.undeleted = topic.notices.undeleted;
-    if has_ended || now.is_purged() {
+    current.undeleted = topic.notices.undeleted;
+    if has_ended || current.is_purged() {
         notices::remove(bucket, topic.id, &[NoticeKind::Undeleted]).await?;
         return Err(too_late(topic));
     }

@@ -72,19 +72,19 @@ pub(super) fn with_logs(
     drop(crate::logging::start(&[("OTTLA_LOG".into(), "warn".into())], Arc::clone(&clock)));
     let run = || {
         let dir = open(path, clock)?;
-        let found = LoadedLogs::default();
-        let removed = dir.load(&found)?.truncated_bytes;
-        let mut problems = found.problems.into_inner();
+        let loader = LoadedLogs::default();
+        let removed = dir.load(&loader)?.truncated_bytes;
+        let mut problems = loader.problems.into_inner();
         if removed > 0 {
             problems
                 .push(format!("Removed {removed} bytes of corrupt log tails after a crash, as startup does"));
         }
-        let is_whole = problems.is_empty();
-        let mut logs = found.logs.into_logs();
+        let is_intact = problems.is_empty();
+        let mut logs = loader.logs.into_logs();
         let result = work(&mut logs, problems);
         // Keep the previous broker epoch only if nothing is lost, because it tells the controller that no
         // record is missing.
-        let epoch = if is_whole && logs.iter().all(|it| it.loss().is_none()) {
+        let epoch = if is_intact && logs.iter().all(|it| it.loss().is_none()) {
             dir.previous_broker_epoch()
         } else {
             None

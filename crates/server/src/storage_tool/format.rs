@@ -41,7 +41,7 @@ struct FormatPlan {
 pub(super) fn run(args: &FormatArgs, config: &BrokerConfig, rng: &mut dyn RngCore) -> CommandOutput {
     let planned = release(args).and_then(|release| {
         let features = features(args, release)?;
-        kraft_version(args)?;
+        check_kraft_version(args)?;
         let users = users(args, release, rng)?;
         let (metadata_directory_id, quorum) = quorum(&args.quorum(), config, rng)?;
         Ok(FormatPlan { metadata_directory_id, quorum, release, features, users })
@@ -85,7 +85,7 @@ fn format(
 ) -> CommandOutput {
     let mut outcome = CommandOutput::default();
     let mut dirs = Vec::new();
-    let mut found = Vec::new();
+    let mut metas = Vec::new();
     for dir in directories(config) {
         let path = Path::new(&dir);
         match read_one(&dir) {
@@ -94,7 +94,7 @@ fn format(
             }
             Ok(meta) => {
                 dirs.push(dir);
-                found.push(meta);
+                metas.push(meta);
             }
             Err(error) => {
                 outcome.say(format!("I/O error trying to read log directory {dir}. Ignoring..."));
@@ -113,10 +113,10 @@ fn format(
     if dirs.is_empty() {
         return fail(outcome, "No available log directories to format.".into());
     }
-    if let Err(message) = common_cluster_id(&dirs, &found, config.node_id, Some(&args.cluster_id)) {
+    if let Err(message) = common_cluster_id(&dirs, &metas, config.node_id, Some(&args.cluster_id)) {
         return fail(outcome, message);
     }
-    let formatted = dirs.iter().zip(&found).find(|(_, meta)| meta.is_some());
+    let formatted = dirs.iter().zip(&metas).find(|(_, meta)| meta.is_some());
     if let Some((dir, _)) = formatted
         && !args.ignore_formatted
     {
@@ -128,7 +128,7 @@ fn format(
             ),
         );
     }
-    if found.iter().all(Option::is_some) {
+    if metas.iter().all(Option::is_some) {
         outcome.say("All of the log directories are already formatted.");
     }
     // A new node that joins a restored cluster must not protect the data less. See `join_check`.
@@ -140,7 +140,7 @@ fn format(
         }
     }
     let dynamic = matches!(args.quorum(), InitialQuorum::Standalone | InitialQuorum::InitialControllers(_));
-    for (dir, _) in dirs.iter().zip(&found).filter(|(_, meta)| meta.is_none()) {
+    for (dir, _) in dirs.iter().zip(&metas).filter(|(_, meta)| meta.is_none()) {
         let is_metadata = *dir == config.dirs.metadata_log_dir;
         let kind = match (is_metadata, dynamic && config.is_controller) {
             (true, true) => "dynamic metadata voter",
@@ -167,8 +167,8 @@ fn format(
 
 /// Returns the release whose features the new cluster has. The default is the latest one.
 fn release(args: &FormatArgs) -> Result<Release, String> {
-    let level = args.features.iter().find_map(|asked| {
-        let (name, level) = parse_feature(asked).ok()?;
+    let level = args.features.iter().find_map(|feature_arg| {
+        let (name, level) = parse_feature(feature_arg).ok()?;
         (name == feature::METADATA_VERSION).then_some(level)
     });
     match (&args.release_version, level) {
@@ -189,8 +189,8 @@ fn release(args: &FormatArgs) -> Result<Release, String> {
 fn features(args: &FormatArgs, release: Release) -> Result<Vec<(String, i16)>, String> {
     let mut bootstrap = release.features();
     let supported = supported_features();
-    for asked in &args.features {
-        let (name, level) = parse_feature(asked)?;
+    for feature_arg in &args.features {
+        let (name, level) = parse_feature(feature_arg)?;
         let Some(range) = supported.iter().find(|range| *range.name == *name) else {
             let names: Vec<&str> = supported.iter().map(|range| &*range.name).collect();
             return Err(format!("Unsupported feature: {name}. Supported features are: {}", names.join(", ")));
@@ -219,9 +219,9 @@ fn features(args: &FormatArgs, release: Release) -> Result<Vec<(String, i16)>, S
 /// Checks that a requested `kraft.version` agrees with the options for the initial controllers, which
 /// determine the level. With level 1, voters have a node id and a directory id. With level 0, they have only
 /// a node id.
-fn kraft_version(args: &FormatArgs) -> Result<(), String> {
+fn check_kraft_version(args: &FormatArgs) -> Result<(), String> {
     const FLAGS: &str = "--standalone, --initial-controllers, or --no-initial-controllers";
-    let mut levels = args.features.iter().filter_map(|asked| parse_feature(asked).ok());
+    let mut levels = args.features.iter().filter_map(|feature_arg| parse_feature(feature_arg).ok());
     let level = levels.find(|(name, _)| *name == feature::KRAFT_VERSION).map(|(_, level)| level);
     match (level, args.quorum() != InitialQuorum::Unspecified) {
         (Some(0), true) => Err(format!(
@@ -251,14 +251,14 @@ fn users(
 
 /// Returns the id of the metadata directory, and the initial voters.
 pub(super) fn quorum(
-    first: &InitialQuorum,
+    initial_quorum: &InitialQuorum,
     config: &BrokerConfig,
     rng: &mut dyn RngCore,
 ) -> Result<(Uuid, Membership), String> {
     let is_static = !config.quorum.voters.is_empty();
     // A dynamic quorum has `kraft.version` 1.
     let dynamic = |voters| Membership::new(1, voters);
-    match first {
+    match initial_quorum {
         InitialQuorum::Standalone | InitialQuorum::InitialControllers(_) if is_static => {
             Err("You cannot specify controller.quorum.voters and format the node with --initial-controllers or \
                  --standalone. If you want to use dynamic quorum, please remove controller.quorum.voters and specify \

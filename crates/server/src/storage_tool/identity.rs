@@ -53,18 +53,18 @@ pub fn ensure_formatted(
     cluster_id: Option<&str>,
     rng: &mut dyn RngCore,
 ) -> Result<NodeIdentity, String> {
-    let ExaminedDirs { dirs, mut found, cluster_id } = examine(config, format_all, cluster_id)?;
+    let ExaminedDirs { dirs, mut metas, cluster_id } = examine(config, format_all, cluster_id)?;
     let cluster_id = cluster_id.unwrap_or_else(|| show_id(random_id(rng)));
-    let is_compared = found[0].is_none() && super::join_check::check(config, &cluster_id)?;
-    add_missing_ids(&dirs, &mut found, rng)?;
+    let is_compared = metas[0].is_none() && super::join_check::check(config, &cluster_id)?;
+    add_missing_ids(&dirs, &mut metas, rng)?;
     let mut formatted = Vec::new();
     for (at, dir) in dirs.iter().enumerate() {
-        if found[at].is_some() {
+        if metas[at].is_some() {
             continue;
         }
         match format_one(dir, &cluster_id, config.node_id, random_id(rng)).and_then(|()| read_one(dir)) {
             Ok(meta) => {
-                found[at] = meta;
+                metas[at] = meta;
                 formatted.push(dir.clone());
             }
             // Only the metadata directory is required. The broker logs later that another directory is
@@ -78,7 +78,7 @@ pub fn ensure_formatted(
     }
     let id = |dir: &String| {
         let at = dirs.iter().position(|known| known == dir)?;
-        found[at].as_ref()?.directory_id
+        metas[at].as_ref()?.directory_id
     };
     Ok(NodeIdentity {
         cluster_id,
@@ -107,7 +107,7 @@ pub(crate) fn identity_problems(
 /// The readable directories with their identities. The metadata directory comes first.
 struct ExaminedDirs {
     dirs: Vec<String>,
-    found: Vec<Option<MetaProperties>>,
+    metas: Vec<Option<MetaProperties>>,
     /// `None` if this node may choose the id.
     cluster_id: Option<String>,
 }
@@ -123,10 +123,10 @@ fn examine(
     // All directories are checked before the first one is changed.
     dirs.iter().try_for_each(|dir| check_format(Path::new(dir))).map_err(|error| error.to_string())?;
     super::restore::check_finished(&dirs)?;
-    let found = read_all(&mut dirs)?;
-    let known = common_cluster_id(&dirs, &found, config.node_id, None)?;
-    if found[0].is_none()
-        && let Some(used) = in_use(&dirs, &found)?
+    let metas = read_all(&mut dirs)?;
+    let stored_id = common_cluster_id(&dirs, &metas, config.node_id, None)?;
+    if metas[0].is_none()
+        && let Some(used) = in_use(&dirs, &metas)?
     {
         return Err(format!(
             "metadata log directory {} is not formatted, but {used} contains data: the cluster's \
@@ -134,18 +134,18 @@ fn examine(
              by hand with ottla storage format --ignore-formatted -t {} -c with this configuration file. \
              Partitions that are not in the new metadata are then kept in directories that end in -stray",
             dirs[0],
-            known.unwrap_or_default()
+            stored_id.unwrap_or_default()
         ));
     }
     let path = std::path::Path::new(&dirs[0]);
-    if found[0].is_none() && !format_all && path.join("__cluster_metadata-0").exists() {
+    if metas[0].is_none() && !format_all && path.join("__cluster_metadata-0").exists() {
         return Err(format!(
             "{} is missing, but its directory contains data. Restore the file. If it is lost for good, run ottla storage \
              format -t CLUSTER_ID -c with this configuration file and the cluster's old id",
             path.join("meta.properties").display()
         ));
     }
-    if found[0].is_none() && !format_all {
+    if metas[0].is_none() && !format_all {
         let needs_voters = config.is_controller
             && config.quorum.voters.is_empty()
             && !config.quorum.bootstrap_servers.is_empty();
@@ -168,15 +168,15 @@ fn examine(
             dirs[0]
         ));
     }
-    let cluster_id = match (known, cluster_id.filter(|id| !id.is_empty())) {
-        (Some(known), Some(given)) if format_all && known != given => {
+    let cluster_id = match (stored_id, cluster_id.filter(|id| !id.is_empty())) {
+        (Some(stored_id), Some(given)) if format_all && stored_id != given => {
             return Err(format!(
-                "CLUSTER_ID is {given}, but log directory {} is formatted for cluster {known}: unset it, or give this \
+                "CLUSTER_ID is {given}, but log directory {} is formatted for cluster {stored_id}: unset it, or give this \
                  node empty directories",
                 dirs[0]
             ));
         }
-        (Some(known), _) => Some(known),
+        (Some(stored_id), _) => Some(stored_id),
         (None, Some(given)) => Some(given.to_owned()),
         (None, None) if is_only_voter(config) => None,
         (None, None) => {
@@ -188,16 +188,16 @@ fn examine(
             ));
         }
     };
-    Ok(ExaminedDirs { dirs, found, cluster_id })
+    Ok(ExaminedDirs { dirs, metas, cluster_id })
 }
 
 /// Gives an id to each formatted directory without one, as Kafka does. Brokers need the ids to register.
 fn add_missing_ids(
     dirs: &[String],
-    found: &mut [Option<MetaProperties>],
+    metas: &mut [Option<MetaProperties>],
     rng: &mut dyn RngCore,
 ) -> Result<(), String> {
-    for (at, (dir, meta)) in dirs.iter().zip(found).enumerate() {
+    for (at, (dir, meta)) in dirs.iter().zip(metas).enumerate() {
         let Some(meta) = meta.as_mut().filter(|meta| meta.directory_id.is_none()) else { continue };
         let with_id = MetaProperties { directory_id: Some(random_id(rng)), ..meta.clone() };
         match with_id.write(Path::new(dir)) {
@@ -213,15 +213,15 @@ fn add_missing_ids(
 /// Rejects two paths that lead to the same directory. Without this check, opening it would fail later with
 /// the misleading error that another process has locked it.
 pub(super) fn check_distinct(dirs: &[String]) -> Result<(), String> {
-    let places: Vec<PathBuf> = dirs.iter().map(|dir| canonical(Path::new(dir))).collect();
-    for (at, place) in places.iter().enumerate() {
-        if let Some(first) = places[..at].iter().position(|other| other == place) {
+    let real_paths: Vec<PathBuf> = dirs.iter().map(|dir| canonical(Path::new(dir))).collect();
+    for (at, real_path) in real_paths.iter().enumerate() {
+        if let Some(first) = real_paths[..at].iter().position(|other| other == real_path) {
             return Err(format!(
                 "log directories {} and {} are one directory, {}: name it once in log.dirs, and in the same way in \
                  metadata.log.dir",
                 dirs[first],
                 dirs[at],
-                place.display()
+                real_path.display()
             ));
         }
     }
@@ -255,12 +255,12 @@ pub(super) fn read_one(dir: &str) -> Result<Option<MetaProperties>, String> {
 }
 
 /// Returns a formatted directory that contains more than `meta.properties`, if there is one.
-fn in_use<'a>(dirs: &'a [String], found: &[Option<MetaProperties>]) -> Result<Option<&'a String>, String> {
-    for (dir, _) in dirs.iter().zip(found).filter(|(_, meta)| meta.is_some()) {
+fn in_use<'a>(dirs: &'a [String], metas: &[Option<MetaProperties>]) -> Result<Option<&'a String>, String> {
+    for (dir, _) in dirs.iter().zip(metas).filter(|(_, meta)| meta.is_some()) {
         let failed = |error: std::io::Error| format!("cannot list {dir}: {error}");
         for entry in std::fs::read_dir(dir).map_err(failed)? {
             let name = entry.map_err(failed)?.file_name();
-            // File systems create `lost+found` themselves.
+            // File systems create `lost+metas` themselves.
             if name != "meta.properties" && name != "lost+found" {
                 return Ok(Some(dir));
             }
@@ -272,19 +272,19 @@ fn in_use<'a>(dirs: &'a [String], found: &[Option<MetaProperties>]) -> Result<Op
 /// Reads the identities. Leaves unreadable directories out, as Kafka does, except for the metadata directory.
 fn read_all(dirs: &mut Vec<String>) -> Result<Vec<Option<MetaProperties>>, String> {
     let mut kept = Vec::new();
-    let mut found = Vec::new();
+    let mut metas = Vec::new();
     for (at, dir) in dirs.drain(..).enumerate() {
         match read_one(&dir) {
             Ok(meta) => {
                 kept.push(dir);
-                found.push(meta);
+                metas.push(meta);
             }
             Err(problem) if at == 0 => return Err(problem),
             Err(_) => {}
         }
     }
     *dirs = kept;
-    Ok(found)
+    Ok(metas)
 }
 
 /// Returns the cluster id of the formatted directories. `None` if none is formatted.
@@ -293,13 +293,13 @@ fn read_all(dirs: &mut Vec<String>) -> Result<Vec<Option<MetaProperties>>, Strin
 /// Kafka's message if a directory belongs to another cluster or node, or if two directories have the same id.
 pub(super) fn common_cluster_id(
     dirs: &[String],
-    found: &[Option<MetaProperties>],
+    metas: &[Option<MetaProperties>],
     node_id: i32,
     expected: Option<&str>,
 ) -> Result<Option<String>, String> {
     let mut cluster: Option<String> = expected.map(str::to_owned);
     let mut ids: BTreeMap<Uuid, &String> = BTreeMap::new();
-    for (dir, meta) in dirs.iter().zip(found).filter_map(|(dir, meta)| Some((dir, meta.as_ref()?))) {
+    for (dir, meta) in dirs.iter().zip(metas).filter_map(|(dir, meta)| Some((dir, meta.as_ref()?))) {
         let file = format!("{dir}/meta.properties");
         let known = cluster.get_or_insert_with(|| meta.cluster_id.clone());
         if *known != meta.cluster_id {

@@ -14,7 +14,7 @@ use super::{
 pub(super) fn run(config: &BrokerConfig) -> CommandOutput {
     let mut dirs = directories(config);
     dirs.sort();
-    let mut found: Vec<&str> = Vec::new();
+    let mut existing_dirs: Vec<&str> = Vec::new();
     let mut problems: Vec<String> = Vec::new();
     let mut metas = Vec::new();
     for dir in &dirs {
@@ -24,18 +24,18 @@ pub(super) fn run(config: &BrokerConfig) -> CommandOutput {
         } else if !path.is_dir() {
             Err(format!("{dir} is not a directory"))
         } else {
-            found.push(dir);
+            existing_dirs.push(dir);
             read_one(dir).and_then(|meta| meta.ok_or_else(|| format!("{dir} is not formatted.")))
         };
         metas.push(meta.map_err(|problem| problems.push(problem)).ok());
     }
     let one = check_distinct(&dirs).and_then(|()| common_cluster_id(&dirs, &metas, config.node_id, None));
     problems.extend(one.err());
-    print(&found, metas.iter().flatten().next(), &problems)
+    print(&existing_dirs, metas.iter().flatten().next(), &problems)
 }
 
 /// Prints in the format of kafka-storage.sh.
-fn print(found: &[&str], meta: Option<&MetaProperties>, problems: &[String]) -> CommandOutput {
+fn print(existing_dirs: &[&str], meta: Option<&MetaProperties>, problems: &[String]) -> CommandOutput {
     let list = |outcome: &mut CommandOutput, title: &str, items: &[&str]| {
         if !items.is_empty() {
             outcome.say(title);
@@ -44,8 +44,8 @@ fn print(found: &[&str], meta: Option<&MetaProperties>, problems: &[String]) -> 
         }
     };
     let mut outcome = CommandOutput::default();
-    let title = if found.len() == 1 { "Found log directory:" } else { "Found log directories:" };
-    list(&mut outcome, title, found);
+    let title = if existing_dirs.len() == 1 { "Found log directory:" } else { "Found log directories:" };
+    list(&mut outcome, title, existing_dirs);
     if let Some(meta) = meta {
         let directory =
             meta.directory_id.map(|id| format!("directory.id={}, ", show_id(id))).unwrap_or_default();

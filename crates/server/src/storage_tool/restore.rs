@@ -90,14 +90,14 @@ fn restore(
         runtime.block_on(plan.store_positions(&bucket, &target))?;
         runtime.block_on(plan.store_ceilings(&bucket))?;
     }
-    let claim = LockedDirs::new(&paths, &ids)?;
+    let locked_dirs = LockedDirs::new(&paths, &ids)?;
     let download = |dirs: &[LogDir]| {
         with_bar("Downloading compacted topics", |progress| {
             runtime.block_on(plan.write_compacted(&bucket, &target, dirs, progress))
         })
     };
-    write(&plan, &target, &quorum, &claim.stages(), &ids, clock, &download)?;
-    claim.finish()?;
+    write(&plan, &target, &quorum, &locked_dirs.stages(), &ids, clock, &download)?;
+    locked_dirs.finish()?;
     let kind = if args.test { " as a test, which never writes to the bucket" } else { "" };
     let next = if target.others.is_empty() { "" } else { ", then add the other nodes" };
     Ok(format!("{summary}Node {} is restored{kind}. Start it{next}.\n", config.node_id))

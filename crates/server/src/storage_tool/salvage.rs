@@ -60,24 +60,24 @@ impl Session<'_> {
         let lacks_end = log.loss().is_some_and(LogLoss::lacks_end);
         if log.is_closed() {
             let opened = CollectingLoader::default();
-            log.salvage(opened.begin(&name, log.topic_id()), &mut |price| self.agrees(&name, price))?;
+            log.salvage(opened.begin(&name, log.topic_id()), &mut |plan| self.confirm(&name, plan))?;
             opened.into_logs().into_iter().for_each(|opened| *log = opened);
-        } else if lacks_end && is_named && self.agrees(&name, &SalvagePlan::default()) {
+        } else if lacks_end && is_named && self.confirm(&name, &SalvagePlan::default()) {
             // The replica then no longer marks itself ineligible for leadership, so that Kafka's controllers
             // can elect it.
             log.set_loss(Some(LogLoss::salvaged(log.loss(), None, log.log_end())))?;
         }
         verify_all(std::slice::from_ref(log), problems)?;
         for ranges in log.reader().corruption().chunk_by(|a, b| a.segment == b.segment) {
-            log.discard_corrupt_ranges(ranges, &mut |price| self.agrees(&name, price))?;
+            log.discard_corrupt_ranges(ranges, &mut |plan| self.confirm(&name, plan))?;
         }
         Ok(())
     }
 
     /// Prints what the salvage would discard, asks the operator unless `--yes` was given, and counts the
     /// answer.
-    fn agrees(&mut self, name: &TopicPartition, price: &SalvagePlan) -> bool {
-        let shown = writeln!(io::stdout(), "{name}: the salvage {price}");
+    fn confirm(&mut self, name: &TopicPartition, plan: &SalvagePlan) -> bool {
+        let shown = writeln!(io::stdout(), "{name}: the salvage {plan}");
         let agrees = shown.and_then(|()| if self.args.yes { Ok(true) } else { ask() }).unwrap_or(false);
         *(if agrees { &mut self.salvaged } else { &mut self.declined }) += 1;
         agrees

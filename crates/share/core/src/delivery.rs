@@ -74,7 +74,7 @@ pub struct SharePartition {
     /// True if some records have [`WriteStatus::Changed`].
     has_changes: bool,
     /// The start offset of the write in flight.
-    writing: Option<Offset>,
+    start_in_flight: Option<Offset>,
     /// No lock expires and no backoff ends before this time.
     deadline: Option<Millis>,
     /// The latest range of records that approached the delivery limit together. Each fetch gets only a
@@ -152,7 +152,7 @@ impl SharePartition {
             has_sent_finished: false,
             has_stored_finished: false,
             has_changes: false,
-            writing: None,
+            start_in_flight: None,
             deadline: None,
             suspected: 0..0,
             has_memory: true,
@@ -194,7 +194,7 @@ impl SharePartition {
     pub fn is_idle(&self) -> bool {
         let is_settled = |entry: &Entry| matches!(entry.state, State::Available | State::Finished(_));
         !self.needs_write()
-            && self.writing.is_none()
+            && self.start_in_flight.is_none()
             && self.stats().waiting == 0
             && self.records.active().all(|(_, entry)| is_settled(entry))
     }
@@ -202,7 +202,7 @@ impl SharePartition {
     /// Returns the offsets and record counts, for metrics.
     #[must_use]
     pub fn stats(&self) -> DeliveryStats {
-        self.records.numbers()
+        self.records.stats()
     }
 
     /// Finishes the records that no member holds in a range of the log that has nothing to deliver. This does
@@ -213,7 +213,7 @@ impl SharePartition {
         }
         let is_unheld = |entry: &Entry| matches!(entry.state, State::Available | State::Waiting(_));
         let skipped = self.records.update(offsets, |entry| {
-            (is_unheld(entry) && entry.storage == WriteStatus::Stored).then_some(Entry::FINISHED)
+            (is_unheld(entry) && entry.write_status == WriteStatus::Stored).then_some(Entry::FINISHED)
         });
         self.after_finishing(&skipped);
     }

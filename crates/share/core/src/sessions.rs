@@ -104,10 +104,10 @@ impl Sessions {
         let added: Vec<_> =
             fetch.listed.difference(kept).filter(|id| !forgotten.contains(id)).copied().collect();
         let size = kept.len() + added.len() - forgotten.intersection(kept).count();
-        let all = self.partitions - old.len() + size;
+        let total_partitions = self.partitions - old.len() + size;
         let is_full =
             fetch.epoch == OPEN && !self.sessions.contains_key(member) && self.sessions.len() >= max_sessions;
-        if is_full || size > SESSION_PARTITIONS || all * PARTITION_BYTES > max_bytes {
+        if is_full || size > SESSION_PARTITIONS || total_partitions * PARTITION_BYTES > max_bytes {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
         if fetch.epoch == OPEN {
@@ -118,7 +118,7 @@ impl Sessions {
         for id in forgotten {
             session.partitions.remove(id);
         }
-        self.partitions = all;
+        self.partitions = total_partitions;
         let mut partitions: Vec<_> = session.partitions.iter().copied().collect();
         partitions.rotate_left(session.fetches.checked_rem(size).unwrap_or(0));
         session.fetches = session.fetches.wrapping_add(1);

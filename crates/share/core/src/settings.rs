@@ -77,20 +77,24 @@ impl DeliverySettings {
     /// Returns the settings of a group. Values outside the broker's limits are clamped to them.
     pub fn of(config: &BrokerConfig, image: &Image, group: &Arc<str>) -> Self {
         let limits = &config.share;
-        let own = GroupOverrides { image, group };
-        let delivery_limit = limits.delivery_limit.with_override(own.number("share.delivery.count.limit"));
+        let overrides = GroupOverrides { image, group };
+        let delivery_limit =
+            limits.delivery_limit.with_override(overrides.number("share.delivery.count.limit"));
         Self {
-            offset_reset: own.offset_reset(),
-            reads_committed: own.text("share.isolation.level") == "read_committed",
-            lock_ms: limits.lock_ms.with_override(own.number("share.record.lock.duration.ms")),
+            offset_reset: overrides.offset_reset(),
+            reads_committed: overrides.text("share.isolation.level") == "read_committed",
+            lock_ms: limits.lock_ms.with_override(overrides.number("share.record.lock.duration.ms")),
             delivery_limit: i16::try_from(delivery_limit).unwrap_or(i16::MAX),
-            max_locks: limits.max_locks.with_override(own.number("share.partition.max.record.locks")).into(),
-            allows_renewal: !own.text("share.renew.acknowledge.enable").eq_ignore_ascii_case("false"),
-            dead_letters: own.dead_letters(),
-            backoff: own.backoff(limits.max_backoff_ms),
-            orders_keys: own.is_on("ottla.share.key.order.enable"),
-            counts_open_records: own.is_on("ottla.share.count.open.records.enable"),
-            max_lock_ms: own.number("ottla.share.record.lock.max.ms").unwrap_or(0),
+            max_locks: limits
+                .max_locks
+                .with_override(overrides.number("share.partition.max.record.locks"))
+                .into(),
+            allows_renewal: !overrides.text("share.renew.acknowledge.enable").eq_ignore_ascii_case("false"),
+            dead_letters: overrides.dead_letters(),
+            backoff: overrides.backoff(limits.max_backoff_ms),
+            orders_keys: overrides.is_on("ottla.share.key.order.enable"),
+            counts_open_records: overrides.is_on("ottla.share.count.open.records.enable"),
+            max_lock_ms: overrides.number("ottla.share.record.lock.max.ms").unwrap_or(0),
         }
     }
 

@@ -26,29 +26,29 @@ const LONG_BATCH: usize = 64 << 10;
 pub(crate) static DECOMPRESSIONS: ComputationLimiter = ComputationLimiter::new();
 
 /// Returns the isolation level with which a group reads.
-pub(crate) fn reader(settings: &DeliverySettings) -> FetchIsolation {
+pub(crate) fn isolation_of(settings: &DeliverySettings) -> FetchIsolation {
     if settings.reads_committed { FetchIsolation::Committed } else { FetchIsolation::Uncommitted }
 }
 
 pub(crate) struct BatchReader<'a> {
     replica: &'a Replica,
-    reader: FetchIsolation,
-    piece: vec::IntoIter<LogBatch>,
-    next_piece_bytes: usize,
+    isolation: FetchIsolation,
+    buffered: vec::IntoIter<LogBatch>,
+    next_read_bytes: usize,
     read_bytes: usize,
     /// The offsets that the last read returned.
     covered: Option<Range<Offset>>,
 }
 
 impl<'a> BatchReader<'a> {
-    pub(crate) fn new(replica: &'a Replica, reader: FetchIsolation, records: i64) -> Self {
+    pub(crate) fn new(replica: &'a Replica, isolation: FetchIsolation, records: i64) -> Self {
         let guess = usize::try_from(records).unwrap_or(0).saturating_mul(RECORD_BYTES);
-        let next_piece_bytes = guess.clamp(READ_BYTES.start, READ_BYTES.end / 8);
+        let next_read_bytes = guess.clamp(READ_BYTES.start, READ_BYTES.end / 8);
         Self {
             replica,
-            reader,
-            piece: Vec::new().into_iter(),
-            next_piece_bytes,
+            isolation,
+            buffered: Vec::new().into_iter(),
+            next_read_bytes,
             read_bytes: 0,
             covered: None,
         }
@@ -57,24 +57,25 @@ impl<'a> BatchReader<'a> {
     /// Returns the first batch that ends after `from`. Each call must request a later batch than the previous
     /// one.
     pub(crate) fn next_from(&mut self, from: Offset) -> Result<Option<LogBatch>, ErrorCode> {
-        if let Some(batch) = self.piece.find(|batch| batch.header.next_offset() > from) {
+        if let Some(batch) = self.buffered.find(|batch| batch.header.next_offset() > from) {
             return Ok(Some(batch));
         }
         // Records to redeliver can be far apart, and growing reads would load all the batches between them.
         let is_far = self.covered.as_ref().is_some_and(|last| from - last.end > last.end - last.start);
-        let bytes = if is_far { READ_BYTES.start } else { self.next_piece_bytes };
-        let read = || self.replica.read_batches(from.max(self.replica.view().log_start), bytes, self.reader);
-        self.piece = match block_in_place_if(self.read_bytes > LONG_READ, read) {
+        let bytes = if is_far { READ_BYTES.start } else { self.next_read_bytes };
+        let read =
+            || self.replica.read_batches(from.max(self.replica.view().log_start), bytes, self.isolation);
+        self.buffered = match block_in_place_if(self.read_bytes > LONG_READ, read) {
             // An administrator may set a start offset beyond the log's end.
             Err(ErrorCode::OFFSET_OUT_OF_RANGE) => Vec::new(),
             read => read?,
         }
         .into_iter();
-        let piece = self.piece.as_slice();
-        self.covered = piece.last().map(|last| piece[0].header.base_offset..last.header.next_offset());
-        self.read_bytes += piece.first().map_or(0, |first| first.header.size_in_bytes()).max(bytes);
-        self.next_piece_bytes = (bytes * 2).min(READ_BYTES.end);
-        Ok(self.piece.next())
+        let buffered = self.buffered.as_slice();
+        self.covered = buffered.last().map(|last| buffered[0].header.base_offset..last.header.next_offset());
+        self.read_bytes += buffered.first().map_or(0, |first| first.header.size_in_bytes()).max(bytes);
+        self.next_read_bytes = (bytes * 2).min(READ_BYTES.end);
+        Ok(self.buffered.next())
     }
 
     /// Reads the keys of the records in `offsets`. Transaction markers have no keys. Malformed records are

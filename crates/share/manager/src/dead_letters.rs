@@ -85,13 +85,13 @@ impl DeadLetterWriter {
         let target = self.target(topic, name.partition).await.map_err(failed)?;
         let mut limits = self.limits(&target);
         loop {
-            let sender =
+            let context =
                 LetterContext { source: name, group, copies_record: *copies_record, now: self.clock.wall() };
             // Register before reading, so that the end of a download from remote storage is not missed. The
             // poll watches as a consumer (`false`), and its byte threshold is too high for appends to end it.
             let download = LongPoll::new(usize::MAX);
             let _ = download.watch(source, &source.view(), false);
-            let built = block_in_place(|| fill(LetterBatchBuilder::new(sender, letters, limits), source));
+            let built = block_in_place(|| fill(LetterBatchBuilder::new(context, letters, limits), source));
             let Some(built) = built.map_err(failed)? else {
                 if !download.until(Instant::now() + DOWNLOAD_TIMEOUT).await {
                     return Err(failed(

@@ -1,7 +1,7 @@
 //! All share sessions and share partitions of this broker.
 //!
 //! Groups with a retry backoff or per-key ordering need extra memory in two ways, each of which gets half of
-//! [`MemoryPool::Queues`]: for the state of their *waiting* records, and for a cache of *unpacked* batches,
+//! [`MemoryPool::ShareGroups`]: for the state of their *waiting* records, and for a cache of *unpacked* batches,
 //! from which single records are redelivered (see [`crate::excerpts`]).
 
 use std::{
@@ -35,7 +35,7 @@ use crate::{
     excerpts::Cache,
     load::{LoadScheduler, Slot},
     monitor::UnloadedMonitor,
-    queue::Queue,
+    queue::LoadedSharePartition,
     timer::Timer,
 };
 
@@ -64,46 +64,47 @@ pub(crate) type Slots = HashMap<Arc<str>, HashMap<TopicPartitionId, Slot>>;
 
 /// Serves the share groups that fetch from this broker.
 pub struct Deliveries {
-    pub(crate) parts: DeliveryDependencies,
+    pub(crate) dependencies: DeliveryDependencies,
     pub(crate) sessions: Mutex<Sessions>,
-    /// Never lock this while holding the lock of a [`Queue`].
+    /// Never lock this while holding the lock of a [`LoadedSharePartition`].
     pub(crate) slots: RwLock<Slots>,
-    pub(crate) turns: Arc<LoadScheduler>,
+    pub(crate) load_scheduler: Arc<LoadScheduler>,
     pub(crate) monitor: UnloadedMonitor,
-    /// Half of [`MemoryPool::Queues`], in bytes. `unpacked` and `waiting_bytes` each have this limit.
+    /// Half of [`MemoryPool::ShareGroups`], in bytes. `unpacked_cache` and `waiting_bytes` each have this
+    /// limit.
     pub(crate) half_of_memory: usize,
-    pub(crate) unpacked: Mutex<Cache>,
+    pub(crate) unpacked_cache: Mutex<Cache>,
     /// The memory of the share partitions whose records can wait for a retry or for their key.
     pub(crate) waiting_bytes: AtomicUsize,
     /// The portion of `waiting_bytes` used by share partitions whose loaded state is larger than they would
-    /// have been allowed to grow. This memory is borrowed from the `unpacked` cache.
+    /// have been allowed to grow. This memory is borrowed from the `unpacked_cache` cache.
     pub(crate) excess_bytes: AtomicUsize,
     /// The number of dead letters written for each share partition. It is kept here so that it survives a
     /// reload of the share partition.
-    pub(crate) letters: Mutex<HashMap<ShareKey, i64>>,
+    pub(crate) dead_letter_counts: Mutex<HashMap<ShareKey, i64>>,
     pub(crate) timer: Timer,
     /// Limits the warnings about groups that fetch without a state.
-    pub(crate) warned: WarnEachMinute,
+    pub(crate) load_warnings: WarnEachMinute,
     pub(crate) counts: DeliveryCounts,
 }
 
 impl Deliveries {
     /// Starts without sessions. The first fetch of a group loads its share partition.
     #[must_use]
-    pub fn new(parts: DeliveryDependencies) -> Arc<Self> {
+    pub fn new(dependencies: DeliveryDependencies) -> Arc<Self> {
         Arc::new(Self {
-            half_of_memory: parts.replicas.config().memory.of(MemoryPool::Queues) / 2,
-            parts,
+            half_of_memory: dependencies.replicas.config().memory.of(MemoryPool::ShareGroups) / 2,
+            dependencies,
             sessions: Mutex::default(),
             slots: RwLock::default(),
-            turns: LoadScheduler::new(),
+            load_scheduler: LoadScheduler::new(),
             monitor: UnloadedMonitor::default(),
-            unpacked: Mutex::default(),
+            unpacked_cache: Mutex::default(),
             waiting_bytes: AtomicUsize::new(0),
             excess_bytes: AtomicUsize::new(0),
-            letters: Mutex::default(),
+            dead_letter_counts: Mutex::default(),
             timer: Timer::default(),
-            warned: WarnEachMinute::default(),
+            load_warnings: WarnEachMinute::default(),
             counts: DeliveryCounts::default(),
         })
     }
@@ -111,7 +112,7 @@ impl Deliveries {
     /// Returns the current settings of a group.
     #[must_use]
     pub fn settings(&self, group: &Arc<str>) -> DeliverySettings {
-        DeliverySettings::of(&self.parts.replicas.config(), &self.parts.replicas.image(), group)
+        DeliverySettings::of(&self.dependencies.replicas.config(), &self.dependencies.replicas.image(), group)
     }
 
     /// Opens or continues the session of a ShareFetch request.
@@ -123,12 +124,12 @@ impl Deliveries {
         member: &Member,
         fetch: SessionFetch<'_>,
     ) -> Result<SessionPartitions, ErrorCode> {
-        let max_sessions = self.parts.replicas.config().share.max_sessions;
-        let max_bytes = self.parts.replicas.config().memory.of(MemoryPool::ShareSessions);
+        let max_sessions = self.dependencies.replicas.config().share.max_sessions;
+        let max_bytes = self.dependencies.replicas.config().memory.of(MemoryPool::ShareSessions);
         let selection = lock(&self.sessions).fetch(member, fetch, max_sessions, max_bytes)?;
         // An administrator may have changed the offsets while the group was empty.
         if selection.is_first {
-            each(&self.queues(&member.group), Queue::check_state);
+            each(&self.loaded_of_group(&member.group), LoadedSharePartition::check_state);
         }
         Ok(selection)
     }
@@ -153,8 +154,8 @@ impl Deliveries {
         partition: TopicPartitionId,
         acknowledgements: &[Acknowledgement],
     ) -> Result<Option<PendingStateWrite>, ApiError> {
-        match self.queue(&member.group, partition) {
-            Some(queue) => queue.acknowledge(&member.id, acknowledgements),
+        match self.loaded_partition(&member.group, partition) {
+            Some(loaded) => loaded.acknowledge(&member.id, acknowledgements),
             None => Err(self.leader(partition).err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).into()),
         }
     }
@@ -179,15 +180,17 @@ impl Deliveries {
         let groups: Vec<Arc<str>> = self.slots.read().keys().cloned().collect();
         for group in groups {
             let settings = Arc::new(self.settings(&group));
-            self.queues(&group).iter().for_each(|queue| queue.follow_metadata(|| settings.clone()));
+            self.loaded_of_group(&group)
+                .iter()
+                .for_each(|loaded| loaded.follow_metadata(|| settings.clone()));
         }
     }
 
     /// Drops all share partitions, and fails the pending acknowledgements.
     pub fn close(&self) {
-        self.turns.close();
+        self.load_scheduler.close();
         self.monitor.stop();
-        self.all_queues().iter().for_each(|queue| queue.close(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        self.all_loaded().iter().for_each(|loaded| loaded.close(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
 
     /// Returns the counters.
@@ -211,7 +214,7 @@ impl Deliveries {
     /// Returns the estimated memory of waiting records and unpacked batches in bytes.
     #[must_use]
     pub fn queue_bytes(&self) -> usize {
-        self.waiting_bytes.load(Ordering::Relaxed) + lock(&self.unpacked).bytes()
+        self.waiting_bytes.load(Ordering::Relaxed) + lock(&self.unpacked_cache).bytes()
     }
 
     /// True if waiting records use at least half of their memory limit, beyond which a share partition may be
@@ -221,36 +224,40 @@ impl Deliveries {
     }
 
     pub(crate) fn release_all(&self, member: &Member) {
-        each(&self.queues(&member.group), |queue| queue.release_all(&member.id));
+        each(&self.loaded_of_group(&member.group), |loaded| loaded.release_all(&member.id));
     }
 
     /// Returns the replica of a partition that this broker leads.
     pub(crate) fn leader(&self, partition: TopicPartitionId) -> Result<Arc<Replica>, ErrorCode> {
-        let replica = self.parts.replicas.by_id(partition).filter(|replica| replica.view().is_leader);
+        let replica = self.dependencies.replicas.by_id(partition).filter(|replica| replica.view().is_leader);
         replica.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
 
     /// Calls `decide` with the time and random numbers.
     pub(crate) fn with_ctx<T>(&self, decide: impl FnOnce(&mut Ctx<'_>) -> T) -> T {
-        let clock = &self.parts.clock;
-        let mut rng = || (self.parts.rng.lock())();
+        let clock = &self.dependencies.clock;
+        let mut rng = || (self.dependencies.rng.lock())();
         decide(&mut Ctx { now: clock.ticks(), wall: clock.wall(), earliest: clock.earliest(), rng: &mut rng })
     }
 
-    pub(crate) fn queue(&self, group: &str, partition: TopicPartitionId) -> Option<Arc<Queue>> {
-        self.slots.read().get(group)?.get(&partition)?.queue()
+    pub(crate) fn loaded_partition(
+        &self,
+        group: &str,
+        partition: TopicPartitionId,
+    ) -> Option<Arc<LoadedSharePartition>> {
+        self.slots.read().get(group)?.get(&partition)?.loaded()
     }
 
-    fn queues(&self, group: &str) -> Vec<Arc<Queue>> {
-        self.slots.read().get(group).into_iter().flat_map(HashMap::values).filter_map(Slot::queue).collect()
+    fn loaded_of_group(&self, group: &str) -> Vec<Arc<LoadedSharePartition>> {
+        self.slots.read().get(group).into_iter().flat_map(HashMap::values).filter_map(Slot::loaded).collect()
     }
 
-    pub(crate) fn all_queues(&self) -> Vec<Arc<Queue>> {
-        self.slots.read().values().flat_map(HashMap::values).filter_map(Slot::queue).collect()
+    pub(crate) fn all_loaded(&self) -> Vec<Arc<LoadedSharePartition>> {
+        self.slots.read().values().flat_map(HashMap::values).filter_map(Slot::loaded).collect()
     }
 }
 
 /// Calls `step` for each share partition, without blocking the async runtime if that takes long.
-fn each(queues: &[Arc<Queue>], step: impl FnMut(&Arc<Queue>)) {
-    TimeSlice::begin().for_each(queues, step);
+fn each(share_partitions: &[Arc<LoadedSharePartition>], step: impl FnMut(&Arc<LoadedSharePartition>)) {
+    TimeSlice::begin().for_each(share_partitions, step);
 }

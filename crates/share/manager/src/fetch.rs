@@ -21,9 +21,9 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     Deliveries,
-    batches::{BatchReader, reader},
+    batches::{BatchReader, isolation_of},
     load::Slot,
-    queue::Queue,
+    queue::LoadedSharePartition,
     sending::ResponseRecords,
 };
 
@@ -73,24 +73,24 @@ pub struct PartitionDelivery {
 
 /// The remaining budgets and the results of one attempt to acquire records.
 struct Attempt {
-    records: i64,
-    bytes: usize,
-    batches: usize,
+    records_left: i64,
+    bytes_left: usize,
+    work_left: usize,
     has_records: bool,
-    found: Vec<(TopicPartitionId, PartitionDelivery)>,
+    results: Vec<(TopicPartitionId, PartitionDelivery)>,
 }
 
 impl Attempt {
     /// Deducts this number of batches from the work budget.
     fn spend(&mut self, batches: usize) {
-        self.batches = self.batches.saturating_sub(batches);
+        self.work_left = self.work_left.saturating_sub(batches);
     }
 
     /// Adds a batch to the response, or its [excerpt](crate::excerpts) if there is one.
     fn send(&mut self, outgoing: &mut ResponseRecords, batch: LogBatch, excerpt: Option<Batch>) {
         let bytes = excerpt.as_ref().map_or(batch.header, |excerpt| excerpt.header).size_in_bytes();
         self.has_records = true;
-        self.bytes = self.bytes.saturating_sub(bytes);
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
         match excerpt {
             Some(excerpt) => {
                 self.spend(bytes / COPIED_BYTES);
@@ -119,7 +119,7 @@ impl Deliveries {
         loop {
             let poll = LongPoll::new(1);
             let changed = Arc::new(Notify::new());
-            let mut loaded = pin!(self.turns.changed.notified());
+            let mut loaded = pin!(self.load_scheduler.changed.notified());
             let is_last = Instant::now() >= fetch.deadline;
             let (is_loading, attempt) = block_in_place_if(is_long, || {
                 let is_loading = first_errors.is_some() && {
@@ -130,15 +130,15 @@ impl Deliveries {
             })?;
             // Without records, all results are errors. They end the wait only if every partition has failed,
             // or if there are more of them than in the first attempt.
-            let errors = attempt.found.len();
-            let has_news =
+            let errors = attempt.results.len();
+            let should_report_errors =
                 errors == fetch.partitions.len() || first_errors.is_some_and(|first| errors > first);
-            if attempt.has_records || has_news || is_last {
-                return Ok(attempt.found);
+            if attempt.has_records || should_report_errors || is_last {
+                return Ok(attempt.results);
             }
             if first_errors.is_none() {
                 first_errors = Some(errors);
-            } else if attempt.batches == 0 {
+            } else if attempt.work_left == 0 {
                 ottla_service::yield_now().await;
             } else {
                 tokio::select! {
@@ -157,10 +157,10 @@ impl Deliveries {
             match self.slot(&fetch.member.group, *partition) {
                 Slot::Loading => is_loading = true,
                 Slot::Failed(_) => {}
-                Slot::Loaded(queue) if queue.watch(changed) => {
+                Slot::Loaded(share_partition) if share_partition.watch(changed) => {
                     // Watch as a consumer (`false`). The result can be ignored, because the following attempt
                     // sees any change that has already happened.
-                    let _ = poll.watch(&queue.replica, &queue.replica.view(), false);
+                    let _ = poll.watch(&share_partition.replica, &share_partition.replica.view(), false);
                 }
                 Slot::Loaded(_) => {}
             }
@@ -174,24 +174,24 @@ impl Deliveries {
         lock(&self.sessions).check(&fetch.member, fetch.request)?;
         let slots: Vec<Slot> =
             fetch.partitions.iter().map(|id| self.slot(&fetch.member.group, *id)).collect();
-        let records = if is_last || has_bytes(&slots, fetch.min_bytes) { fetch.max_records } else { 0 };
+        let records_left = if is_last || has_bytes(&slots, fetch.min_bytes) { fetch.max_records } else { 0 };
         let mut attempt = Attempt {
-            records,
-            bytes: fetch.max_bytes,
-            batches: WORK_BUDGET,
+            records_left,
+            bytes_left: fetch.max_bytes,
+            work_left: WORK_BUDGET,
             has_records: false,
-            found: Vec::new(),
+            results: Vec::new(),
         };
         for (partition, slot) in fetch.partitions.iter().zip(slots) {
             let delivered = match slot {
-                Slot::Loaded(queue) if attempt.records > 0 && attempt.batches > 0 => {
-                    self.acquire(&queue, fetch, &mut attempt)
+                Slot::Loaded(share_partition) if attempt.records_left > 0 && attempt.work_left > 0 => {
+                    self.acquire(&share_partition, fetch, &mut attempt)
                 }
                 Slot::Failed(error) => PartitionDelivery { error, ..PartitionDelivery::default() },
                 Slot::Loading | Slot::Loaded(_) => continue,
             };
             if !delivered.error.is_ok() || !delivered.acquired.is_empty() {
-                attempt.found.push((*partition, delivered));
+                attempt.results.push((*partition, delivered));
             }
         }
         // If the session ended during the attempt, closing it has not released the records that were acquired
@@ -209,21 +209,29 @@ impl Deliveries {
     }
 
     /// Acquires records from one share partition, and deducts them from the budgets of `attempt`.
-    fn acquire(&self, queue: &Arc<Queue>, fetch: &Fetch, attempt: &mut Attempt) -> PartitionDelivery {
-        let now = self.parts.clock.ticks();
-        let mut acquisition = Acquisition::new(fetch.member.id.clone(), attempt.records, fetch.mode, now)
-            .after_other_records(attempt.has_records);
+    fn acquire(
+        &self,
+        share_partition: &Arc<LoadedSharePartition>,
+        fetch: &Fetch,
+        attempt: &mut Attempt,
+    ) -> PartitionDelivery {
+        let now = self.dependencies.clock.ticks();
+        let mut acquisition =
+            Acquisition::new(fetch.member.id.clone(), attempt.records_left, fetch.mode, now)
+                .after_other_records(attempt.has_records);
         let mut outgoing = ResponseRecords::default();
-        let result = self.offer_batches(queue, &mut acquisition, attempt, &mut outgoing);
+        let result = self.offer_batches(share_partition, &mut acquisition, attempt, &mut outgoing);
         let records = outgoing.finish();
         if acquisition.is_last_attempt() {
-            attempt.records = 0;
+            attempt.records_left = 0;
         }
         let acquired = acquisition.finish();
         let count: i64 = acquired.iter().map(|acquired| acquired.offsets.end - acquired.offsets.start).sum();
-        attempt.records -= count;
+        attempt.records_left -= count;
         self.counts.acquired.add(count.unsigned_abs());
-        queue.replica.count_sent(FetchIsolation::Uncommitted, records.iter().map(FramePart::len).sum());
+        share_partition
+            .replica
+            .count_sent(FetchIsolation::Uncommitted, records.iter().map(FramePart::len).sum());
         // Acquired records must reach the member, so the error is left for the next fetch, which will hit it
         // again.
         let error = match result {
@@ -237,44 +245,47 @@ impl Deliveries {
     /// records.
     fn offer_batches(
         &self,
-        queue: &Arc<Queue>,
+        share_partition: &Arc<LoadedSharePartition>,
         acquisition: &mut Acquisition,
         attempt: &mut Attempt,
         outgoing: &mut ResponseRecords,
     ) -> Result<(), ErrorCode> {
         let begin = |core: &mut SharePartition| {
-            core.follow_log_start(queue.replica.view().log_start);
+            core.follow_log_start(share_partition.replica.view().log_start);
             (
-                reader(core.settings()),
+                isolation_of(core.settings()),
                 core.settings().lets_records_wait(),
                 core.next_batch_request(acquisition),
             )
         };
-        let Some((reader, sends_excerpts, mut next)) = queue.deliver(begin) else { return Ok(()) };
-        let mut batches = BatchReader::new(&queue.replica, reader, attempt.records);
-        while let Some(wanted) = next
-            && attempt.batches > 0
-            && let Some(batch) = batches.next_from(wanted.from)?
+        let Some((isolation, sends_excerpts, mut next)) = share_partition.deliver(begin) else {
+            return Ok(());
+        };
+        let mut batches = BatchReader::new(&share_partition.replica, isolation, attempt.records_left);
+        while let Some(request) = next
+            && attempt.work_left > 0
+            && let Some(batch) = batches.next_from(request.from)?
         {
             let offsets = batch.header.base_offset..batch.header.next_offset();
             let bytes = batch.header.size_in_bytes();
-            if attempt.has_records && bytes > attempt.bytes {
-                attempt.batches = 0;
+            if attempt.has_records && bytes > attempt.bytes_left {
+                attempt.work_left = 0;
                 break;
             }
-            let is_hidden = batch.is_aborted || (batch.header.is_control() && wanted.hides_marker);
-            let keys = if is_hidden { None } else { wanted.keys_of(&offsets) };
+            let is_hidden = batch.is_aborted || (batch.header.is_control() && request.hides_marker);
+            let keys = if is_hidden { None } else { request.keys_of(&offsets) };
             let keys = keys.map(|offsets| batches.keys(&batch, offsets)).transpose()?;
             let offered = OfferedBatch { offsets, is_hidden, keys };
-            let step = queue.deliver(|core| {
-                (core.offer(acquisition, wanted, &offered), core.next_batch_request(acquisition))
+            let step = share_partition.deliver(|core| {
+                (core.offer(acquisition, request, &offered), core.next_batch_request(acquisition))
             });
-            let is_needed;
-            (is_needed, next) = step.unwrap_or_default();
-            let mut unsent = if is_needed { 0 } else { bytes };
-            if is_needed {
+            let has_acquired;
+            (has_acquired, next) = step.unwrap_or_default();
+            let mut unsent = if has_acquired { 0 } else { bytes };
+            if has_acquired {
                 let acquired = sends_excerpts.then(|| acquisition.acquired_from(offered.offsets.start));
-                let excerpt = acquired.and_then(|it| self.excerpt(&queue.replica, &batch, &it, &mut unsent));
+                let excerpt =
+                    acquired.and_then(|it| self.excerpt(&share_partition.replica, &batch, &it, &mut unsent));
                 attempt.send(outgoing, batch, excerpt);
             }
             attempt.spend(1 + unsent / UNSENT_BYTES);
@@ -293,9 +304,12 @@ impl Deliveries {
 fn has_bytes(slots: &[Slot], min_bytes: usize) -> bool {
     let mut missing = min_bytes;
     min_bytes <= 1
-        || slots.iter().filter_map(Slot::queue).any(|queue| {
-            let next = queue.deliver(|core| Some((core.next_offset()?, reader(core.settings())))).flatten();
-            let bytes = next.map_or(0, |(from, reader)| queue.replica.bytes_from(from, missing, reader));
+        || slots.iter().filter_map(Slot::loaded).any(|share_partition| {
+            let next = share_partition
+                .deliver(|core| Some((core.next_offset()?, isolation_of(core.settings()))))
+                .flatten();
+            let bytes = next
+                .map_or(0, |(from, isolation)| share_partition.replica.bytes_from(from, missing, isolation));
             missing = missing.saturating_sub(bytes);
             missing == 0
         })

@@ -22,7 +22,7 @@ use ottla_share_state::{
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
 use tokio::time::{Instant, sleep};
 
-use crate::{Deliveries, queue::Queue};
+use crate::{Deliveries, queue::LoadedSharePartition};
 use scheduler::LoadPermit;
 pub(crate) use scheduler::LoadScheduler;
 
@@ -38,12 +38,12 @@ pub(crate) enum Slot {
     Loading,
     /// Fetches get this error.
     Failed(ErrorCode),
-    Loaded(Arc<Queue>),
+    Loaded(Arc<LoadedSharePartition>),
 }
 
 impl Slot {
-    pub(crate) fn queue(&self) -> Option<Arc<Queue>> {
-        if let Self::Loaded(queue) = self { Some(queue.clone()) } else { None }
+    pub(crate) fn loaded(&self) -> Option<Arc<LoadedSharePartition>> {
+        if let Self::Loaded(share_partition) = self { Some(share_partition.clone()) } else { None }
     }
 }
 
@@ -57,11 +57,11 @@ impl Deliveries {
             Ok(replica) => replica,
             Err(code) => return Slot::Failed(code),
         };
-        let Some(place) = self.turns.enter(group) else { return Slot::Loading };
+        let Some(permit) = self.load_scheduler.enter(group) else { return Slot::Loading };
         let mut slots = self.slots.write();
         let slot = slots.entry(group.clone()).or_default().entry(partition).or_insert_with(|| {
             let key = ShareKey { group: group.clone(), partition };
-            spawn_job_on(&self.parts.runtime, self.clone().fill_slot(key, replica, place));
+            spawn_job_on(&self.dependencies.runtime, self.clone().fill_slot(key, replica, permit));
             Slot::Loading
         });
         slot.clone()
@@ -82,15 +82,15 @@ impl Deliveries {
     }
 
     /// Runs a load, stores its outcome in the slot, and wakes the waiting fetches.
-    async fn fill_slot(self: Arc<Self>, key: ShareKey, replica: Arc<Replica>, place: LoadPermit) {
+    async fn fill_slot(self: Arc<Self>, key: ShareKey, replica: Arc<Replica>, permit: LoadPermit) {
         let began = Instant::now();
-        let Some((loaded, place)) = place.run(self.load(&key, &replica)).await else { return };
+        let Some((loaded, permit)) = permit.run(self.load(&key, &replica)).await else { return };
         match loaded {
             // The share partitions that hold the excess memory cannot grow, so this wait ends as their groups
             // make progress.
             Ok(core) if core.needs_memory() && !self.reserve_excess(core.memory()) => {
-                drop((core, place));
-                if self.warned.warns(self.parts.clock.ticks()) {
+                drop((core, permit));
+                if self.load_warnings.warns(self.dependencies.clock.ticks()) {
                     tracing::warn!(
                         "Share group {:?} cannot load its state for {} until other queues have fewer waiting \
                          records. To avoid this, give the broker more memory",
@@ -103,29 +103,29 @@ impl Deliveries {
             }
             Ok(core) => {
                 self.counts.load_times.add(began.elapsed());
-                let queue = Queue::new(self.clone(), key.clone(), replica, core);
-                self.set_slot(&key, Slot::Loaded(queue.clone()));
+                let share_partition = LoadedSharePartition::new(self.clone(), key.clone(), replica, core);
+                self.set_slot(&key, Slot::Loaded(share_partition.clone()));
                 self.monitor.forget(&key);
                 // The metadata may have changed during the load.
-                queue.follow_metadata(|| Arc::new(self.settings(&key.group)));
+                share_partition.follow_metadata(|| Arc::new(self.settings(&key.group)));
             }
             Err(code) => {
-                self.report(&key, &replica, code);
+                self.report_failed_load(&key, &replica, code);
                 // The Java consumer treats coordinator errors in a fetch response as fatal, so for retriable
                 // errors the fetch just keeps waiting.
                 if !is_retriable(code) {
                     self.set_slot(&key, Slot::Failed(error_for_client(code)));
-                    self.turns.changed.notify_waiters();
+                    self.load_scheduler.changed.notify_waiters();
                 }
                 sleep(PAUSE).await;
                 self.clear_slot(&key);
             }
         }
-        self.turns.changed.notify_waiters();
+        self.load_scheduler.changed.notify_waiters();
     }
 
-    /// Charges a loaded state to `excess_bytes` until its [`Queue`] updates the amount. Returns false if the
-    /// limit is already exceeded.
+    /// Charges a loaded state to `excess_bytes` until its [`LoadedSharePartition`] updates the amount.
+    /// Returns false if the limit is already exceeded.
     fn reserve_excess(&self, bytes: usize) -> bool {
         let add = |excess| (excess <= self.half_of_memory).then_some(excess + bytes);
         self.excess_bytes.fetch_update(Relaxed, Relaxed, add).is_ok()
@@ -133,12 +133,12 @@ impl Deliveries {
 
     /// Logs a failed load. Any client can name a group that has no state, so the warning is limited to one
     /// per minute.
-    fn report(&self, key: &ShareKey, replica: &Replica, code: ErrorCode) {
+    fn report_failed_load(&self, key: &ShareKey, replica: &Replica, code: ErrorCode) {
         tracing::debug!("Cannot load the share partition {key}: {code}");
         self.counts.failed_loads.add(1);
         if !is_missing(code) {
             self.monitor.record_failure(key, code);
-        } else if self.warned.warns(self.parts.clock.ticks()) {
+        } else if self.load_warnings.warns(self.dependencies.clock.ticks()) {
             let group = &key.group;
             let partition = replica.name();
             tracing::warn!(
@@ -156,9 +156,11 @@ impl Deliveries {
         epoch: LeaderEpoch,
         history: LeaderEpochHistory,
     ) -> Result<StoredState, ErrorCode> {
-        let store = &self.parts.state_store;
+        let store = &self.dependencies.state_store;
         let read = store.read(key, epoch, history.clone()).await.map_err(|error| error.code);
-        if !read.as_ref().is_err_and(|code| is_missing(*code)) || !self.parts.groups.has_assigned(key).await {
+        if !read.as_ref().is_err_and(|code| is_missing(*code))
+            || !self.dependencies.groups.has_assigned(key).await
+        {
             return read;
         }
         let Initialize { state_epoch, start, .. } = Initialize::after_loss(key.clone());
@@ -198,8 +200,11 @@ impl Deliveries {
     fn first_offset(&self, replica: &Replica, settings: &DeliverySettings) -> Result<Offset, ErrorCode> {
         // -1 stands for no current leader epoch.
         let find = |query| replica.list_offset(query, Isolation::Uncommitted, -1).map(|found| found.offset);
-        let now = self.parts.clock.earliest();
-        if restored::starts_unknown_groups_early(self.parts.replicas.image().configs.broker_default(), now) {
+        let now = self.dependencies.clock.earliest();
+        if restored::starts_unknown_groups_early(
+            self.dependencies.replicas.image().configs.broker_default(),
+            now,
+        ) {
             return find(OffsetQuery::Earliest);
         }
         // Look this up first, so that a record appended between the two queries is not skipped.
@@ -208,7 +213,8 @@ impl Deliveries {
             OffsetReset::Latest => latest,
             OffsetReset::Earliest => find(OffsetQuery::Earliest),
             OffsetReset::ByDuration(ms) => {
-                let found = find(OffsetQuery::At(self.parts.clock.wall().0.saturating_sub(ms).max(0)))?;
+                let found =
+                    find(OffsetQuery::At(self.dependencies.clock.wall().0.saturating_sub(ms).max(0)))?;
                 if found < 0 { latest } else { Ok(found) }
             }
         }

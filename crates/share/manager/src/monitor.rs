@@ -71,9 +71,9 @@ impl UnloadedMonitor {
     }
 
     pub(crate) fn record_failure(&self, key: &ShareKey, code: ErrorCode) {
-        let mut found = lock(&self.statuses);
-        if found.len() < MAX_FAILURES || found.contains_key(key) {
-            found.insert(key.clone(), Err(code));
+        let mut statuses = lock(&self.statuses);
+        if statuses.len() < MAX_FAILURES || statuses.contains_key(key) {
+            statuses.insert(key.clone(), Err(code));
         }
     }
 
@@ -85,8 +85,9 @@ impl UnloadedMonitor {
 impl Deliveries {
     /// Notifies the monitoring task of new metadata. The task is started once `__share_group_state` exists.
     pub(crate) fn wake_monitor(self: &Arc<Self>) {
-        if self.parts.replicas.image().topic(SHARE_STATE_TOPIC).is_some() {
-            let start = || Task::start_on(&self.parts.runtime, "share-stats", self.clone().run_monitor());
+        if self.dependencies.replicas.image().topic(SHARE_STATE_TOPIC).is_some() {
+            let start =
+                || Task::start_on(&self.dependencies.runtime, "share-stats", self.clone().run_monitor());
             self.monitor.task.get_or_init(start);
             self.monitor.changed.notify_one();
         }
@@ -98,28 +99,29 @@ impl Deliveries {
         let finder = GroupFinder::new(&self);
         let mut backoff = BACKOFF;
         let mut next_round = Instant::now();
-        let mut seen = None;
+        let mut last_leaderships = None;
         loop {
             sleep(PAUSE).await;
             if self.is_short_of_memory() {
-                block_in_place(|| self.unload_idle_queues());
+                block_in_place(|| self.unload_idle_partitions());
             }
             let mut keys = std::mem::take(&mut *lock(&self.monitor.needs_refresh));
-            let leaderships = block_in_place(|| self.leaderships());
+            let leaderships = block_in_place(|| self.leadership_hash());
             let is_due = Instant::now() >= next_round;
             if is_due {
                 next_round = Instant::now() + INTERVAL;
             }
-            let is_round = seen.replace(leaderships) != Some(leaderships) || is_due;
+            let is_round = last_leaderships.replace(leaderships) != Some(leaderships) || is_due;
             let has_all = !is_round || self.add_keys(&finder, is_due, &mut keys).await;
             let mut is_settled = has_all;
-            let mut looks = stream::iter(keys).map(|key| self.refresh_status(key)).buffer_unordered(AT_ONCE);
-            while let Some(is_done) = looks.next().await {
+            let mut refreshes =
+                stream::iter(keys).map(|key| self.refresh_status(key)).buffer_unordered(AT_ONCE);
+            while let Some(is_done) = refreshes.next().await {
                 is_settled &= is_done;
                 yield_now().await;
             }
             if is_round && has_all {
-                *lock(&self.monitor.complete_for) = seen;
+                *lock(&self.monitor.complete_for) = last_leaderships;
             }
             if !is_settled {
                 next_round = next_round.min(Instant::now() + backoff.next_wait());
@@ -132,15 +134,20 @@ impl Deliveries {
     }
 
     /// Adds the share partitions that have appeared or disappeared to `keys`, and also all known ones if
-    /// `renews` is set. Returns false if some may be missing.
-    async fn add_keys(&self, finder: &GroupFinder<'_>, renews: bool, keys: &mut BTreeSet<ShareKey>) -> bool {
+    /// `refresh_all` is set. Returns false if some may be missing.
+    async fn add_keys(
+        &self,
+        finder: &GroupFinder<'_>,
+        refresh_all: bool,
+        keys: &mut BTreeSet<ShareKey>,
+    ) -> bool {
         let mut listed = BTreeSet::new();
         let has_all = finder.add_keys(&mut listed).await;
         block_in_place(|| {
-            let known: BTreeSet<_> = lock(&self.monitor.statuses).keys().cloned().collect();
-            keys.extend(listed.symmetric_difference(&known).cloned());
-            if renews {
-                keys.extend(known);
+            let monitored: BTreeSet<_> = lock(&self.monitor.statuses).keys().cloned().collect();
+            keys.extend(listed.symmetric_difference(&monitored).cloned());
+            if refresh_all {
+                keys.extend(monitored);
             }
         });
         has_all
@@ -150,13 +157,13 @@ impl Deliveries {
     #[must_use]
     pub fn may_lack_queues(&self) -> bool {
         let complete_for = *lock(&self.monitor.complete_for);
-        self.monitor.task.get().is_some() && complete_for != Some(block_in_place(|| self.leaderships()))
+        self.monitor.task.get().is_some() && complete_for != Some(block_in_place(|| self.leadership_hash()))
     }
 
     /// Returns a hash that changes whenever this broker gains or loses the leadership of a partition.
-    fn leaderships(&self) -> u64 {
+    fn leadership_hash(&self) -> u64 {
         let mut all = 0;
-        self.parts.replicas.each(|replica| {
+        self.dependencies.replicas.each(|replica| {
             let view = replica.view();
             if view.is_leader {
                 let mut hasher = DefaultHasher::new();
@@ -169,15 +176,16 @@ impl Deliveries {
 
     /// Refreshes the status of one share partition. Returns false if that must be retried soon.
     async fn refresh_status(self: &Arc<Self>, key: ShareKey) -> bool {
-        let is_wanted = self.leader(key.partition).is_ok() && self.queue(&key.group, key.partition).is_none();
-        let found = if is_wanted { self.stored_progress(&key).await.transpose() } else { None };
-        let Some(found) = found else {
+        let should_monitor =
+            self.leader(key.partition).is_ok() && self.loaded_partition(&key.group, key.partition).is_none();
+        let status = if should_monitor { self.stored_progress(&key).await.transpose() } else { None };
+        let Some(status) = status else {
             self.monitor.forget(&key);
             return true;
         };
-        let has_letters = found.as_ref().is_ok_and(|progress| progress.numbers.archiving > 0);
-        let is_settled = found.is_ok() && !has_letters;
-        lock(&self.monitor.statuses).insert(key.clone(), found);
+        let has_letters = status.as_ref().is_ok_and(|progress| progress.stats.archiving > 0);
+        let is_settled = status.is_ok() && !has_letters;
+        lock(&self.monitor.statuses).insert(key.clone(), status);
         if has_letters {
             // Dead letters must be written even without consumers, but only a loaded share partition writes
             // them, so start a load.
@@ -189,7 +197,7 @@ impl Deliveries {
     /// Reads the progress from the persisted state. Returns `None` if there is no state or no start offset
     /// yet.
     async fn stored_progress(&self, key: &ShareKey) -> Result<Option<QueueProgress>, ErrorCode> {
-        let store = &self.parts.state_store;
+        let store = &self.dependencies.state_store;
         let summary = store.summary(key).await.map_err(|error| error.code)?;
         if summary.start == UNKNOWN_START {
             return Ok(None);
@@ -203,7 +211,7 @@ impl Deliveries {
             read => read.map_err(|error| error.code)?,
         };
         let settings = Arc::new(self.settings(&key.group));
-        let oldest = lock(&self.monitor.statuses).get(key).and_then(|known| known.as_ref().ok()?.oldest);
+        let oldest = lock(&self.monitor.statuses).get(key).and_then(|status| status.as_ref().ok()?.oldest);
         let log_start = self.leader(key.partition)?.view().log_start;
         block_in_place_if(stored.batches.len() > FEW_BATCHES, || {
             let mut core = SharePartition::load(&stored, summary.start, summary.leader_epoch, settings);
@@ -214,10 +222,10 @@ impl Deliveries {
 
     /// Unloads the idle share partitions of groups without sessions, whose waiting records would otherwise
     /// keep memory from active groups.
-    fn unload_idle_queues(&self) {
-        for queue in self.all_queues() {
-            if !lock(&self.sessions).has_group(&queue.key.group) {
-                queue.free_memory();
+    fn unload_idle_partitions(&self) {
+        for loaded in self.all_loaded() {
+            if !lock(&self.sessions).has_group(&loaded.key.group) {
+                loaded.free_memory();
             }
         }
     }
@@ -225,13 +233,13 @@ impl Deliveries {
     /// Evicts old unpacked batches, and drops the dead-letter counts of groups that no longer use the topic
     /// on this broker.
     fn drop_unused(&self) {
-        lock(&self.unpacked).shrink(self.parts.clock.ticks(), usize::MAX);
+        lock(&self.unpacked_cache).shrink(self.dependencies.clock.ticks(), usize::MAX);
         let of_topic = |key: &ShareKey| (key.group.clone(), key.partition.topic);
         let mut used: BTreeSet<_> = lock(&self.monitor.statuses).keys().map(of_topic).collect();
         for (group, slots) in self.slots.read().iter() {
             used.extend(slots.keys().map(|partition| (group.clone(), partition.topic)));
         }
         used.extend(lock(&self.monitor.needs_refresh).iter().map(of_topic));
-        lock(&self.letters).retain(|key, _| used.contains(&of_topic(key)));
+        lock(&self.dead_letter_counts).retain(|key, _| used.contains(&of_topic(key)));
     }
 }

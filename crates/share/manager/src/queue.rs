@@ -44,7 +44,7 @@ impl PendingStateWrite {
 
 type Confirmation = oneshot::Sender<Result<(), ErrorCode>>;
 
-pub(crate) struct Queue {
+pub(crate) struct LoadedSharePartition {
     deliveries: Arc<Deliveries>,
     pub(crate) key: ShareKey,
     pub(crate) replica: Arc<Replica>,
@@ -70,7 +70,7 @@ struct State {
     is_writing_state: bool,
     is_writing_letters: bool,
     /// The start offset and the timestamp of its record.
-    oldest: Option<(Offset, i64)>,
+    oldest_record: Option<(Offset, i64)>,
     /// The errors of the last attempts to write dead letters and state.
     dead_letter_error: Option<String>,
     write_error: Option<ErrorCode>,
@@ -87,7 +87,7 @@ impl State {
     }
 }
 
-impl Queue {
+impl LoadedSharePartition {
     pub(crate) fn new(
         deliveries: Arc<Deliveries>,
         key: ShareKey,
@@ -102,12 +102,12 @@ impl Queue {
             fetches: Vec::new(),
             awaited: None,
             timer: None,
-            next_check: deliveries.parts.clock.ticks().plus(CHECK_INTERVAL_MS),
+            next_check: deliveries.dependencies.clock.ticks().plus(CHECK_INTERVAL_MS),
             wants_check: false,
             is_checking: false,
             is_writing_state: false,
             is_writing_letters: false,
-            oldest: None,
+            oldest_record: None,
             dead_letter_error: None,
             write_error: None,
             bytes: 0,
@@ -168,7 +168,9 @@ impl Queue {
             let start = state.core.stats().start;
             let is_changed =
                 self.deliveries.with_ctx(|ctx| state.core.acknowledge(ctx, member, acknowledgements))?;
-            acknowledgements.iter().for_each(|acknowledgement| self.count(acknowledgement, start));
+            acknowledgements
+                .iter()
+                .for_each(|acknowledgement| self.count_acknowledgement(acknowledgement, start));
             Ok(is_changed.then(|| {
                 let (confirmation, stored) = oneshot::channel();
                 state.unwritten.push(confirmation);
@@ -178,7 +180,7 @@ impl Queue {
         result.unwrap_or_else(|| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER.into()))
     }
 
-    fn count(&self, Acknowledgement { offsets, outcome }: &Acknowledgement, start: Offset) {
+    fn count_acknowledgement(&self, Acknowledgement { offsets, outcome }: &Acknowledgement, start: Offset) {
         let counts = &self.deliveries.counts;
         let counter = match outcome {
             AcknowledgeType::Gap => return,
@@ -201,7 +203,7 @@ impl Queue {
         let mut guard = lock(&self.state);
         let idle = guard.take_if(|state| state.core.is_idle());
         drop(guard);
-        self.forget(idle, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        self.finish_close(idle, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         self.change(|state| state.wants_check = true);
     }
 
@@ -209,7 +211,7 @@ impl Queue {
     /// can reload it without loss.
     pub(crate) fn free_memory(&self) {
         let idle = lock(&self.state).take_if(|state| state.bytes > 0 && state.core.is_idle());
-        self.forget(idle, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        self.finish_close(idle, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
 
     /// Expires locks and backoffs, requests a check if one is due, and verifies that members whose locks were
@@ -228,7 +230,7 @@ impl Queue {
         let Some(expired) = expired else { return };
         self.deliveries.counts.expired_locks.add(expired.records.unsigned_abs());
         for member in expired.extended {
-            spawn_job_on(&self.deliveries.parts.runtime, self.clone().check_member(member));
+            spawn_job_on(&self.deliveries.dependencies.runtime, self.clone().check_member(member));
         }
     }
 
@@ -250,12 +252,12 @@ impl Queue {
     /// Drops the state. Acknowledgements that are not part of the write in flight fail with `error`.
     pub(crate) fn close(&self, error: ErrorCode) {
         let state = lock(&self.state).take();
-        self.forget(state, error);
+        self.finish_close(state, error);
     }
 
     /// Completes a close: releases the memory and the slot, hands the share partition to the monitor, fails
     /// the waiting acknowledgements with `error`, and wakes the waiting fetches.
-    fn forget(&self, state: Option<State>, error: ErrorCode) {
+    fn finish_close(&self, state: Option<State>, error: ErrorCode) {
         let Some(state) = state else { return };
         self.deliveries.waiting_bytes.fetch_sub(state.bytes, Relaxed);
         self.deliveries.excess_bytes.fetch_sub(state.excess.unwrap_or(0), Relaxed);
@@ -269,11 +271,11 @@ impl Queue {
         let progress = lock(&self.state).as_ref().map(|state| QueueProgress {
             dead_letter_error: state.dead_letter_error.clone(),
             write_error: state.write_error,
-            oldest: state.oldest,
+            oldest: state.oldest_record,
             ..QueueProgress::of(&state.core)
         })?;
         let backlog = self.deliveries.backlog(&self.replica, progress);
-        lock(&self.state).as_mut()?.oldest = backlog.progress.oldest;
+        lock(&self.state).as_mut()?.oldest_record = backlog.progress.oldest;
         Some(backlog)
     }
 
@@ -285,8 +287,8 @@ impl Queue {
         if bytes > 0 || before > 0 || state.excess.is_some() {
             // With wrapping arithmetic, the same `fetch_add` also handles a decrease.
             let growth = bytes.wrapping_sub(before);
-            let all = self.deliveries.waiting_bytes.fetch_add(growth, Relaxed).wrapping_add(growth);
-            let has_memory = bytes == 0 || all + bytes < self.deliveries.half_of_memory;
+            let total_bytes = self.deliveries.waiting_bytes.fetch_add(growth, Relaxed).wrapping_add(growth);
+            let has_memory = bytes == 0 || total_bytes + bytes < self.deliveries.half_of_memory;
             state.core.set_has_memory(has_memory);
             if let Some(counted) = state.excess {
                 state.excess = (!has_memory && state.core.needs_memory()).then_some(bytes);

@@ -97,9 +97,9 @@ impl Deliveries {
             return None;
         }
         let id = BatchId { partition: replica.id(), base_offset, crc, leader_epoch };
-        let now = self.parts.clock.ticks();
-        let known = lock(&self.unpacked).get(id, now);
-        if let Some(pages) = known.as_ref().and_then(|known| known.pages_with(acquired)) {
+        let now = self.dependencies.clock.ticks();
+        let cached = lock(&self.unpacked_cache).get(id, now);
+        if let Some(pages) = cached.as_ref().and_then(|cached| cached.pages_with(acquired)) {
             return excerpt(header, pages, acquired);
         }
         *work += header.size_in_bytes();
@@ -113,9 +113,9 @@ impl Deliveries {
             let sources = unpacked.pages_with(acquired).unwrap_or(slice::from_ref(batch));
             Some((excerpt(header, sources, acquired), unpacked))
         };
-        let (found, unpacked) = with_records(replica, batch, unpack).ok()??;
+        let (result, unpacked) = with_records(replica, batch, unpack).ok()??;
         *work += unpacked.bytes;
-        lock(&self.unpacked).insert(id, Arc::new(unpacked), now, max_bytes);
-        found
+        lock(&self.unpacked_cache).insert(id, Arc::new(unpacked), now, max_bytes);
+        result
     }
 }

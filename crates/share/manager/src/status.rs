@@ -11,7 +11,7 @@ use ottla_share_core::{
 use ottla_share_state::ShareKey;
 use ottla_types::{ErrorCode, Offset};
 
-use crate::{Deliveries, batches::reader};
+use crate::{Deliveries, batches::isolation_of};
 
 /// The state of one share partition.
 #[derive(Clone, Debug)]
@@ -51,9 +51,9 @@ pub struct QueueProgress {
     /// The group's settings.
     pub settings: Arc<DeliverySettings>,
     /// The offsets and record counts.
-    pub numbers: DeliveryStats,
+    pub stats: DeliveryStats,
     /// The reasons for slow progress.
-    pub obstacles: DeliveryDiagnostics,
+    pub diagnostics: DeliveryDiagnostics,
     /// The reason why dead letters cannot be written, with the remedy.
     pub dead_letter_error: Option<String>,
     /// The reason why acknowledgements cannot be stored.
@@ -65,7 +65,7 @@ pub struct QueueProgress {
 impl QueueProgress {
     pub(crate) fn of(core: &SharePartition) -> Self {
         let settings = core.settings().clone();
-        Self { settings, numbers: core.stats(), obstacles: core.obstacles(), ..Self::default() }
+        Self { settings, stats: core.stats(), diagnostics: core.diagnostics(), ..Self::default() }
     }
 }
 
@@ -75,18 +75,18 @@ impl Deliveries {
     pub fn statuses(&self) -> Vec<QueueStatus> {
         let mut all = BTreeMap::new();
         let monitored = lock(&self.monitor.statuses).clone();
-        for (key, found) in monitored {
+        for (key, status) in monitored {
             let Ok(replica) = self.leader(key.partition) else { continue };
-            let backlog = found.map(|progress| self.backlog(&replica, progress));
-            if let (Ok(backlog), Some(Ok(kept))) = (&backlog, lock(&self.monitor.statuses).get_mut(&key)) {
-                kept.oldest = backlog.progress.oldest;
+            let backlog = status.map(|progress| self.backlog(&replica, progress));
+            if let (Ok(backlog), Some(Ok(cached))) = (&backlog, lock(&self.monitor.statuses).get_mut(&key)) {
+                cached.oldest = backlog.progress.oldest;
             }
             all.insert(key, (replica, backlog));
         }
-        for queue in self.all_queues() {
-            all.extend(queue.backlog().map(|it| (queue.key.clone(), (queue.replica.clone(), Ok(it)))));
+        for loaded in self.all_loaded() {
+            all.extend(loaded.backlog().map(|it| (loaded.key.clone(), (loaded.replica.clone(), Ok(it)))));
         }
-        let letters = lock(&self.letters).clone();
+        let letters = lock(&self.dead_letter_counts).clone();
         let mut of_topics = BTreeMap::<_, i64>::new();
         for (key, count) in &letters {
             *of_topics.entry((key.group.clone(), key.partition.topic)).or_default() += count;
@@ -108,21 +108,22 @@ impl Deliveries {
     /// Compares a group's progress with the log.
     pub(crate) fn backlog(&self, replica: &Replica, mut progress: QueueProgress) -> Backlog {
         let view = replica.view();
-        let start = progress.numbers.start.max(view.log_start);
-        let end = progress.numbers.end.max(start);
+        let start = progress.stats.start.max(view.log_start);
+        let end = progress.stats.end.max(start);
         let unread = (view.high_watermark - end).max(0);
         if unread == 0 {
-            progress.obstacles.limit = None;
+            progress.diagnostics.limit = None;
         }
         progress.oldest = progress.oldest.filter(|(offset, _)| *offset == start).or_else(|| {
-            let header = replica.read_batches(start, 1, reader(&progress.settings)).ok()?.first()?.header;
+            let header =
+                replica.read_batches(start, 1, isolation_of(&progress.settings)).ok()?.first()?.header;
             (header.max_timestamp >= 0).then_some((start, header.max_timestamp))
         });
-        let now = self.parts.clock.wall().0;
+        let now = self.dependencies.clock.wall().0;
         let is_undecided = progress.settings.reads_committed && unread > 0 && end >= view.last_stable_offset;
         Backlog {
             start,
-            lag: progress.numbers.open + unread,
+            lag: progress.stats.open + unread,
             oldest_ms: progress.oldest.map_or(0, |(_, timestamp)| now.saturating_sub(timestamp).max(0)),
             open_transaction_offset: is_undecided.then_some(view.last_stable_offset),
             progress,

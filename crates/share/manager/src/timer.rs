@@ -34,7 +34,7 @@ impl Deliveries {
         let is_first = state.deadlines.deadline().is_none_or(|first| at < first);
         state.deadlines.set(key.clone(), at);
         if !std::mem::replace(&mut state.is_running, true) {
-            Task::start_on(&self.parts.runtime, "share-timers", self.clone().run_timers()).detach();
+            Task::start_on(&self.dependencies.runtime, "share-timers", self.clone().run_timers()).detach();
         } else if is_first {
             self.timer.sooner.notify_one();
         }
@@ -42,7 +42,7 @@ impl Deliveries {
 
     async fn run_timers(self: Arc<Self>) {
         loop {
-            let now = self.parts.clock.ticks();
+            let now = self.dependencies.clock.ticks();
             let next = {
                 let mut state = self.timer.state.lock();
                 let Some(at) = state.deadlines.deadline() else {
@@ -53,7 +53,7 @@ impl Deliveries {
             };
             match next {
                 Ok(key) => {
-                    self.queue(&key.group, key.partition).inspect(|queue| queue.on_deadline());
+                    self.loaded_partition(&key.group, key.partition).inspect(|loaded| loaded.on_deadline());
                     tokio::task::consume_budget().await;
                 }
                 Err(at) => {

@@ -168,7 +168,7 @@ impl ProducerTable {
 
     /// True if a known producer has written in a transaction.
     pub fn has_transactions(&self) -> bool {
-        self.iter().any(|(_, known)| known.has_transactions())
+        self.iter().any(|(_, state)| state.has_transactions())
     }
 
     /// Returns the state of one producer (DescribeProducers, KIP-664).
@@ -200,7 +200,7 @@ impl ProducerTable {
             return Ok(AppendDecision::Append);
         }
         let producer_id = batch.producer_id;
-        let Some(known) = self.get(producer_id) else {
+        let Some(state) = self.get(producer_id) else {
             if origin == Origin::ClientFromZero && batch.first_sequence > 0 {
                 let sequence = batch.first_sequence;
                 return Err(ProducerRefusal::Unknown { producer_id, sequence, offset: batch.base_offset });
@@ -210,18 +210,18 @@ impl ProducerTable {
             return Ok(AppendDecision::Append);
         };
         if origin.is_client()
-            && let Some(duplicate) = known.find(batch)
+            && let Some(duplicate) = state.find_duplicate(batch)
         {
             return Ok(duplicate);
         }
-        known.check_epoch(batch)?;
+        state.check_epoch(batch)?;
         if let Origin::Marker { coordinator_epoch, transaction_version } = origin {
-            known.check_marker(batch, coordinator_epoch, transaction_version)?;
+            state.check_marker(batch, coordinator_epoch, transaction_version)?;
         } else if !batch.control {
             if origin.is_client() {
-                known.check_sequence(batch)?;
+                state.check_sequence(batch)?;
             }
-            if !batch.transactional && known.transaction_start().is_some() {
+            if !batch.transactional && state.transaction_start().is_some() {
                 return Err(ProducerRefusal::OutsideTransaction { producer_id });
             }
         }
@@ -238,7 +238,7 @@ impl ProducerTable {
         let ProducerRefusal::Gap { sequence, last, .. } = refusal else { return None };
         // Sequences wrap around, so a batch after a real gap can have the same sequences as a very old batch.
         let is_behind = last.wrapping_sub(sequence) & Sequence::MAX < Sequence::MAX / 2;
-        if is_behind { self.get(batch.producer_id)?.find(batch) } else { None }
+        if is_behind { self.get(batch.producer_id)?.find_duplicate(batch) } else { None }
     }
 
     /// Sets the state of one producer, without updating the transaction state of the table.
@@ -252,11 +252,11 @@ impl ProducerTable {
         if batch.producer_id == NO_PRODUCER_ID || batch.control {
             return;
         }
-        let mut known = self.get(batch.producer_id).unwrap_or_else(|| ProducerState::new(batch.epoch));
-        if known.push(batch, appended) {
+        let mut state = self.get(batch.producer_id).unwrap_or_else(|| ProducerState::new(batch.epoch));
+        if state.push(batch, appended) {
             self.transactions.begin(batch.producer_id, batch.base_offset);
         }
-        self.producers.insert(batch.producer_id, &known);
+        self.producers.insert(batch.producer_id, &state);
     }
 
     /// Records an appended marker, which ends a transaction. Returns the offsets of the transaction if this
@@ -273,16 +273,16 @@ impl ProducerTable {
             // marker.
             self.reset_below(limit);
         }
-        let mut known = self.get(batch.producer_id).unwrap_or_else(|| ProducerState::new(batch.epoch));
-        let first_offset = known.end_transaction(batch.epoch, end.coordinator_epoch, appended);
-        self.producers.insert(batch.producer_id, &known);
+        let mut state = self.get(batch.producer_id).unwrap_or_else(|| ProducerState::new(batch.epoch));
+        let first_offset = state.end_transaction(batch.epoch, end.coordinator_epoch, appended);
+        self.producers.insert(batch.producer_id, &state);
         Some(self.transactions.end(batch.producer_id, first_offset?, batch.last_offset, end.marker))
     }
 
     /// Removes producers that have appended nothing for `expiration_ms` milliseconds and have no open
     /// transaction (`producer.id.expiration.ms`). Returns their number.
     pub fn expire(&mut self, now: Millis, expiration_ms: i64) -> usize {
-        let removed = self.producers.remove_if(&|known| is_idle(known, now, expiration_ms));
+        let removed = self.producers.remove_if(&|state| is_idle(state, now, expiration_ms));
         self.searched_len = self.searched_len.min(self.len());
         removed
     }
@@ -300,13 +300,13 @@ impl ProducerTable {
 
     /// Updates the transactions after the high watermark moved. Transactions with a marker below it no longer
     /// limit the last stable offset.
-    pub fn high_watermark_moved(&mut self, high_watermark: Offset) {
-        self.transactions.high_watermark_moved(high_watermark);
+    pub fn on_high_watermark_moved(&mut self, high_watermark: Offset) {
+        self.transactions.on_high_watermark_moved(high_watermark);
     }
 
     /// Removes transactions that end before the new log start. Producers stay (KIP-360).
-    pub fn log_start_moved(&mut self, log_start: Offset) {
-        self.transactions.log_start_moved(log_start);
+    pub fn on_log_start_moved(&mut self, log_start: Offset) {
+        self.transactions.on_log_start_moved(log_start);
     }
 
     /// Removes aborted transactions by their first offsets. Compaction calls this when none of their batches
@@ -334,8 +334,8 @@ impl ProducerTable {
     /// remaining batches.
     pub fn before(&self, offset: Offset) -> Self {
         let mut table = Self::default();
-        for (id, known) in self.iter().filter_map(|(id, known)| Some((id, known.before(offset)?))) {
-            table.producers.insert(id, &known);
+        for (id, state) in self.iter().filter_map(|(id, state)| Some((id, state.before(offset)?))) {
+            table.producers.insert(id, &state);
         }
         table
     }
@@ -352,9 +352,9 @@ impl ProducerTable {
         let ends_later = aborted.iter().filter(|one| one.last_offset >= offset);
         let spanning = open.chain(ends_later.map(|one| (one.first_offset, one.producer_id)));
         for (first, producer) in spanning.filter(|(first, _)| *first < offset) {
-            let mut known = table.get(producer).unwrap_or_else(|| ProducerState::new(-1));
-            known.transaction_start = Some(first);
-            table.producers.insert(producer, &known);
+            let mut state = table.get(producer).unwrap_or_else(|| ProducerState::new(-1));
+            state.transaction_start = Some(first);
+            table.producers.insert(producer, &state);
             table.transactions.begin(producer, first);
         }
         table

@@ -90,7 +90,7 @@ impl RecoveryPlan {
 /// Decides where a log ends, and whether it can be opened. `segments` are in the order of their base offsets.
 pub fn plan_recovery(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> RecoveryPlan {
     debug_assert!(segments.is_sorted_by_key(|segment| segment.base), "the segments ascend");
-    let (mut keep, mut gaps) = usable(expected, segments);
+    let (mut keep, mut gaps) = usable_segments(expected, segments);
     let has_lost_start = gaps.first().zip(segments.first()).is_some_and(|(gap, first)| gap.end == first.base);
     let lost_start = has_lost_start.then(|| gaps.remove(0));
     // A log must not end in a gap, so drop empty segments after one. Appends continue after the last record.
@@ -114,19 +114,20 @@ pub fn plan_recovery(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> Re
 
 /// Returns the number of leading segments that belong to the log, and the ranges of missing offsets among
 /// them.
-fn usable(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> (usize, Vec<Range<Offset>>) {
+fn usable_segments(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> (usize, Vec<Range<Offset>>) {
     let mut end = Offset::MIN;
     let mut after_torn = false;
     let mut gaps = Vec::new();
-    for (place, segment) in segments.iter().enumerate() {
+    for (index, segment) in segments.iter().enumerate() {
         // A power failure has brought back a file that a truncation had removed.
         let overlaps = segment.base < end && segment.torn && segment.empty;
         let missing = end.max(expected.start);
-        let is_gap = segment.base > missing && (after_torn || !is_normal(expected, missing, segment.base));
+        let is_gap =
+            segment.base > missing && (after_torn || !is_legitimate_gap(expected, missing, segment.base));
         let is_torn = after_torn && segment.base > expected.start;
         let may_truncate = missing >= expected.synced;
         if overlaps || may_truncate && (is_torn || is_gap && expected.gaps == GapPolicy::Known) {
-            return (place, gaps);
+            return (index, gaps);
         }
         if is_gap {
             gaps.push(missing..segment.base);
@@ -138,7 +139,7 @@ fn usable(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> (usize, Vec<R
 }
 
 /// True if the gap `from..to` is legitimate, and not a sign of lost records.
-fn is_normal(expected: &ExpectedLog, from: Offset, to: Offset) -> bool {
+fn is_legitimate_gap(expected: &ExpectedLog, from: Offset, to: Offset) -> bool {
     let is_far = to.saturating_sub(from) >= FAR;
     match expected.gaps {
         // The checkpoint also lists the far gaps among the synced records, so any other one is a lost

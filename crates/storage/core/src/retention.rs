@@ -61,28 +61,32 @@ impl RetentionLog<'_> {
     ///
     /// A timestamp in the future has not expired, so its segment and all later ones are retained.
     pub fn expired(&self, limits: RetentionLimits, now: Millis) -> Option<ExpiredSegments> {
-        let mut gone = self.segments.partition_point(|segment| segment.base <= self.log_start).max(1) - 1;
-        if self.log_start == self.log_end && self.deletable(gone).is_some() {
+        let mut delete_count =
+            self.segments.partition_point(|segment| segment.base <= self.log_start).max(1) - 1;
+        if self.log_start == self.log_end && self.deletable(delete_count).is_some() {
             // All records are deleted. Kafka keeps the active segment, but a full disk needs its space.
-            gone += 1;
+            delete_count += 1;
         }
         // Apply `retention.bytes` first, and then `retention.ms` to the remaining segments.
-        let size: u64 = self.segments[gone..].iter().map(|segment| segment.size).sum();
+        let size: u64 = self.segments[delete_count..].iter().map(|segment| segment.size).sum();
         let mut excess = u64::try_from(limits.bytes).ok().and_then(|limit| size.checked_sub(limit));
-        while let Some(left) = self.deletable(gone).and_then(|segment| excess?.checked_sub(segment.size)) {
+        while let Some(left) =
+            self.deletable(delete_count).and_then(|segment| excess?.checked_sub(segment.size))
+        {
             excess = Some(left);
-            gone += 1;
+            delete_count += 1;
         }
         if limits.ms >= 0 {
-            gone = self.end_of_old(gone, |segment| now.0.saturating_sub(segment.newest.0) > limits.ms);
+            delete_count =
+                self.end_of_old(delete_count, |segment| now.0.saturating_sub(segment.newest.0) > limits.ms);
         }
         debug_assert!(
-            gone == 0 || self.end_of(gone - 1) <= self.high_watermark.max(self.log_start),
+            delete_count == 0 || self.end_of(delete_count - 1) <= self.high_watermark.max(self.log_start),
             "records at or after the high watermark are never deleted"
         );
-        (gone > 0).then(|| ExpiredSegments {
-            log_start: self.end_of(gone - 1).max(self.log_start),
-            roll: gone == self.segments.len(),
+        (delete_count > 0).then(|| ExpiredSegments {
+            log_start: self.end_of(delete_count - 1).max(self.log_start),
+            roll: delete_count == self.segments.len(),
         })
     }
 

@@ -69,7 +69,7 @@ impl Log {
     ) -> Self {
         let reader = Arc::new(LogReader::new(shared, partition, topic_id, RwLock::new(state), future));
         shared.register(&reader);
-        shared.dir_sync.changed();
+        shared.dir_sync.record_change();
         Self { reader, config, loss: None }
     }
 
@@ -139,8 +139,8 @@ impl Log {
     }
 
     /// Stops further writes after a failure that left the files in an unknown state.
-    pub(crate) fn broken(&self, op: &'static str, source: std::io::Error) -> StorageError {
-        self.reader.state.write().broken = true;
+    pub(crate) fn mark_broken(&self, op: &'static str, source: std::io::Error) -> StorageError {
+        self.reader.state.write().write_failed = true;
         StorageError::io(op, self.reader.path())(source)
     }
 
@@ -198,7 +198,7 @@ impl Log {
     /// Sets the high watermark for `replication-offset-checkpoint`. Only stores a number in memory.
     pub fn set_high_watermark(&self, offset: Offset) {
         if self.reader.high_watermark.swap(offset, Ordering::Relaxed) > offset {
-            self.reader.shared.high_watermarks_file.lowered(self.partition());
+            self.reader.shared.high_watermarks_file.record_lowered(self.partition());
         }
     }
 

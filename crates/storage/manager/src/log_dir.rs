@@ -79,8 +79,8 @@ impl LogDir {
         format::check_format(&path)?;
         reserve::free(&path)?;
         let store = corruption::open_or_replace(&path, clock.wall().0)?;
-        let StartupState { start, broker_epoch } = clean_shutdown::begin(&path, &store)?;
-        format::record(&path);
+        let StartupState { last_shutdown, broker_epoch } = clean_shutdown::begin(&path, &store)?;
+        format::write_if_missing(&path);
         let losses = loss::read_all(&store)?;
         let kafka_checkpoints = dir_state::read_kafka_checkpoints(&path)?;
         let shared = SharedDir {
@@ -104,19 +104,19 @@ impl LogDir {
             direct: AtomicBool::new(true),
             dirty: Mutex::default(),
             checkpointing: Mutex::default(),
-            last_shutdown: start,
+            last_shutdown,
             losses,
             recovery_threads: AtomicUsize::new(options.recovery_threads),
             previous_broker_epoch: broker_epoch,
             logs: Mutex::default(),
-            sealed: Mutex::default(),
+            sealed_indexes: Mutex::default(),
             unsynced: Mutex::new(true),
             deleter: Deleter::default(),
             name_counter: AtomicU32::new(0),
             dir_sync: SharedSync::default(),
             truncation_sync: SharedSync::default(),
             high_watermarks_file: dir_state::HighWatermarksFile::default(),
-            witness: SyncFailureFlag::new(lock, start == LastShutdown::KafkaUncleanOrUnknown),
+            sync_failure: SyncFailureFlag::new(lock, last_shutdown == LastShutdown::KafkaUncleanOrUnknown),
         };
         let dir = Self { shared: Arc::new(shared) };
         dir.reserve_for_shutdown();
@@ -152,7 +152,7 @@ impl LogDir {
     /// Writes and syncs one byte to detect a hung disk: the call blocks for as long as the disk hangs. Errors
     /// are ignored, because other operations report them too.
     pub fn probe(&self) {
-        self.shared.witness.probe();
+        self.shared.sync_failure.probe();
     }
 
     /// Returns the identity that was written when the directory was formatted.
@@ -206,7 +206,7 @@ impl LogDir {
     /// # Errors
     /// The first [`StorageError`]. The log directory cannot be used afterwards.
     pub fn load(&self, loader: &dyn Loader) -> Result<LoadReport, StorageError> {
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         let path = &self.shared.path;
         for entry in fs::read_dir(path).map_err(StorageError::io("list", path))? {
             let entry = entry.map_err(StorageError::io("list", path))?;
@@ -220,7 +220,7 @@ impl LogDir {
                 continue;
             }
             let partition = names::parse_partition(name).filter(|partition| partition.to_string() == name);
-            let place = match (partition, names::parse_future(name)) {
+            let location = match (partition, names::parse_future(name)) {
                 (Some(partition), _) => LogLocation { partition, future: None },
                 (None, Some(partition)) => LogLocation { partition, future: Some(name.to_owned()) },
                 (None, None) if name.ends_with(names::DELETED) => {
@@ -230,22 +230,22 @@ impl LogDir {
                 }
                 (None, None) => continue,
             };
-            if &*place.partition.topic != METADATA_TOPIC {
-                places.push(place);
+            if &*location.partition.topic != METADATA_TOPIC {
+                locations.push(location);
             }
         }
-        self.drop_second_copies(&mut places)?;
+        self.remove_duplicate_logs(&mut locations)?;
         let threads = self.shared.recovery_threads.load(Ordering::Relaxed);
-        let report = load::load_all(&self.shared, &places, loader, threads)?;
-        self.shared.witness.verified();
+        let report = load::load_all(&self.shared, &locations, loader, threads)?;
+        self.shared.sync_failure.on_logs_verified();
         // A directory whose files were deleted looks like an interrupted creation and has been removed, so
         // its log counts as missing.
-        let is_loaded = |place: &&LogLocation| {
-            self.shared.is_known(&place.partition) || place.path(&self.shared).exists()
+        let is_loaded = |location: &&LogLocation| {
+            self.shared.is_known(&location.partition) || location.path(&self.shared).exists()
         };
-        let present = places.iter().filter(is_loaded).map(|place| &place.partition).collect();
+        let present = locations.iter().filter(is_loaded).map(|location| &location.partition).collect();
         loss::missing(&self.shared, &present)?.into_iter().for_each(|log| loader.missing(log));
-        if !self.shared.last_shutdown.ours() {
+        if !self.shared.last_shutdown.was_ottla() {
             // Without checkpoints, the next startup could not tell gaps left by compaction from lost records.
             self.checkpoint().map(drop).or_else(StorageError::unless_temporary)?;
         }
@@ -255,27 +255,27 @@ impl LogDir {
     }
 
     /// Removes additional copies of a partition, because the store has only one set of entries per partition.
-    fn drop_second_copies(&self, places: &mut Vec<LogLocation>) -> Result<(), StorageError> {
-        places.sort_by(|a, b| (&a.partition, &a.future).cmp(&(&b.partition, &b.future)));
-        let mut kept: Vec<LogLocation> = Vec::with_capacity(places.len());
-        for place in places.drain(..) {
-            match (kept.last(), &place.future) {
-                (Some(first), Some(future)) if first.partition == place.partition => {
+    fn remove_duplicate_logs(&self, locations: &mut Vec<LogLocation>) -> Result<(), StorageError> {
+        locations.sort_by(|a, b| (&a.partition, &a.future).cmp(&(&b.partition, &b.future)));
+        let mut kept: Vec<LogLocation> = Vec::with_capacity(locations.len());
+        for location in locations.drain(..) {
+            match (kept.last(), &location.future) {
+                (Some(first), Some(future)) if first.partition == location.partition => {
                     let from = self.shared.path.join(future);
                     tracing::warn!(path = %from.display(), "removing a second copy of the partition in this log dir");
                     let unique = self.shared.unique(TopicId::ZERO);
                     let to = self.shared.path.join(names::retired_dir(
-                        &place.partition,
+                        &location.partition,
                         unique,
                         RetiredDirKind::Delete,
                     ));
                     fs::rename(&from, &to).map_err(StorageError::io("rename", &from))?;
                     self.shared.deleter.delete(to, Vec::new());
                 }
-                _ => kept.push(place),
+                _ => kept.push(location),
             }
         }
-        *places = kept;
+        *locations = kept;
         Ok(())
     }
 
@@ -303,7 +303,7 @@ impl LogDir {
         let epoch = previous_broker_epoch.unwrap_or(-1);
         match start {
             LastShutdown::Clean => clean_shutdown::end(path, store, epoch),
-            LastShutdown::KafkaClean => clean_shutdown::mark(path, epoch).map(drop),
+            LastShutdown::KafkaClean => clean_shutdown::write_marker(path, epoch).map(drop),
             LastShutdown::Unclean | LastShutdown::KafkaUncleanOrUnknown => Ok(()),
         }
     }

@@ -52,7 +52,7 @@ pub(crate) mod format;
 
 /// Marker file in the directory of a store with unreadable data. Such a store is replaced at the next
 /// startup.
-pub(crate) const MARK: &str = "DAMAGED";
+pub(crate) const CORRUPTION_MARKER: &str = "DAMAGED";
 
 /// Size of the block cache that a store's column families share, in bytes.
 const BLOCK_CACHE: usize = 512 << 10;
@@ -123,14 +123,14 @@ impl Store {
     }
 
     fn open_with(path: &Path, options: &Options) -> Result<Self, StorageError> {
-        let is_cramped = is_low_on_space(path);
-        let db = open_database(path, options, is_cramped)
+        let is_space_low = is_low_on_space(path);
+        let db = open_database(path, options, is_space_low)
             .map_err(|source| StorageError::Store { path: path.to_path_buf(), source })?;
         let inner = Inner {
             db: RwLock::new(Some(db)),
             refuses_writes: AtomicBool::new(false),
             synced_logs: Mutex::new(Some(Vec::new())),
-            compactions_disabled: AtomicBool::new(is_cramped),
+            compactions_disabled: AtomicBool::new(is_space_low),
             path: path.to_path_buf(),
             syncs: AtomicUsize::new(0),
         };
@@ -145,7 +145,7 @@ impl Store {
 
     /// Returns the value of `key`.
     pub fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.with(|db| db.get_cf(column(db, family), key))
+        self.with_db(|db| db.get_cf(column(db, family), key))
     }
 
     /// Passes every pair with `from <= key < to` to `visit`, in the order of keys, until it returns `Break`.
@@ -160,7 +160,7 @@ impl Store {
         options.set_iterate_upper_bound(to);
         options.set_auto_readahead_size(false);
         let mode = IteratorMode::From(from, rocksdb::Direction::Forward);
-        self.with(|db| {
+        self.with_db(|db| {
             for pair in db.iterator_cf_opt(column(db, family), options, mode) {
                 let (key, value) = pair?;
                 if visit(&key, &value).is_break() {
@@ -176,7 +176,7 @@ impl Store {
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(to);
-        let pair = self.with(|db| {
+        let pair = self.with_db(|db| {
             db.iterator_cf_opt(column(db, family), options, IteratorMode::End).next().transpose()
         })?;
         Ok(pair.map(|(key, value)| (key.into_vec(), value.into_vec())))
@@ -191,12 +191,13 @@ impl Store {
         let Inner { path, synced_logs, refuses_writes, syncs, .. } = &*self.inner;
         let mut synced_logs = synced_logs.lock();
         // Linux reports a failed write-back only once, so a second attempt would succeed without the data.
-        let known =
+        let already_synced =
             synced_logs.take().ok_or_else(|| StorageError::EarlierWriteFailed { path: path.clone() })?;
-        let synced = (!refuses_writes.load(Ordering::Acquire)).then(|| sync_write_ahead_logs(path, &known));
+        let synced =
+            (!refuses_writes.load(Ordering::Acquire)).then(|| sync_write_ahead_logs(path, &already_synced));
         let Some(logs) = synced.filter(|it| !it.as_ref().is_err_and(StorageError::is_out_of_descriptors))
         else {
-            *synced_logs = Some(known);
+            *synced_logs = Some(already_synced);
             return self.changes().commit_synced();
         };
         *synced_logs = Some(logs?);
@@ -215,12 +216,12 @@ impl Store {
     /// Returns a table that belongs to the store but is missing or incomplete.
     pub(crate) fn lost_table(&self) -> Result<Option<PathBuf>, StorageError> {
         let path = |name: &str| self.inner.path.join(name.trim_start_matches('/'));
-        let mut lost = self.with(DB::live_files)?;
+        let mut lost = self.with_db(DB::live_files)?;
         lost.retain(|table| {
             !std::fs::metadata(path(&table.name)).is_ok_and(|file| file.len() == table.size as u64)
         });
         // A compaction may have deleted a table meanwhile. Such a table is no longer live.
-        let mut live = self.with(DB::live_files)?.into_iter();
+        let mut live = self.with_db(DB::live_files)?.into_iter();
         Ok(live.find(|table| lost.iter().any(|lost| lost.name == table.name)).map(|table| path(&table.name)))
     }
 
@@ -243,7 +244,7 @@ impl Store {
         }
         let resume =
             |db: &DB, family| db.set_options_cf(column(db, family), &[("disable_auto_compactions", "false")]);
-        self.with(|db| resume(db, Family::Index).and_then(|()| resume(db, Family::Raft)))
+        self.with_db(|db| resume(db, Family::Index).and_then(|()| resume(db, Family::Raft)))
     }
 
     /// Waits for the end of RocksDB's background work. Call it before the process ends.
@@ -259,32 +260,32 @@ impl Store {
         self.inner.syncs.load(Ordering::Relaxed)
     }
 
-    fn with<T>(&self, f: impl FnOnce(&DB) -> Result<T, rocksdb::Error>) -> Result<T, StorageError> {
+    fn with_db<T>(&self, f: impl FnOnce(&DB) -> Result<T, rocksdb::Error>) -> Result<T, StorageError> {
         // The lock is recursive because the visitor of `scan` may read the store, too.
         match &*self.inner.db.read_recursive() {
-            Some(db) => f(db).map_err(|e| self.error(e)),
+            Some(db) => f(db).map_err(|e| self.handle_error(e)),
             None => Err(self.disk_full()),
         }
     }
 
-    /// Opens the store again if it refuses writes and at least `room` bytes are free.
-    pub(crate) fn reopen_if_needed(&self, room: u64) -> Result<(), StorageError> {
+    /// Opens the store again if it refuses writes and at least `min_free_bytes` bytes are free.
+    pub(crate) fn reopen_if_needed(&self, min_free_bytes: u64) -> Result<(), StorageError> {
         let Inner { db, refuses_writes, path, .. } = &*self.inner;
         if !refuses_writes.load(Ordering::Acquire) {
             return Ok(());
         }
         let space = rustix::fs::statvfs(path).map_err(StorageError::os("read the free space of", path))?;
-        if space.f_bavail.saturating_mul(space.f_frsize) < room {
+        if space.f_bavail.saturating_mul(space.f_frsize) < min_free_bytes {
             return Err(self.disk_full());
         }
         let mut db = db.write();
         if refuses_writes.load(Ordering::Acquire) {
             // The old database must release its lock first.
             *db = None;
-            let is_cramped = is_low_on_space(path);
-            self.inner.compactions_disabled.store(is_cramped, Ordering::Relaxed);
-            let opened = db_options().and_then(|options| open_database(path, &options, is_cramped));
-            *db = Some(opened.map_err(|e| self.error(e))?);
+            let is_space_low = is_low_on_space(path);
+            self.inner.compactions_disabled.store(is_space_low, Ordering::Relaxed);
+            let opened = db_options().and_then(|options| open_database(path, &options, is_space_low));
+            *db = Some(opened.map_err(|e| self.handle_error(e))?);
             refuses_writes.store(false, Ordering::Release);
         }
         Ok(())
@@ -296,7 +297,7 @@ impl Store {
 
     /// Converts an error of RocksDB. Also records a full disk, so that a later commit reopens the store, and
     /// corruption, so that the next startup replaces it.
-    fn error(&self, source: rocksdb::Error) -> StorageError {
+    fn handle_error(&self, source: rocksdb::Error) -> StorageError {
         match StoreFailure::of(&source) {
             StoreFailure::DiskFull => {
                 self.inner.refuses_writes.store(true, Ordering::Release);
@@ -304,7 +305,7 @@ impl Store {
             }
             StoreFailure::Corrupt => {
                 // If even this write fails, the next startup detects the corruption by itself.
-                let _ = std::fs::write(self.inner.path.join(MARK), b"");
+                let _ = std::fs::write(self.inner.path.join(CORRUPTION_MARKER), b"");
             }
             StoreFailure::Temporary => {}
         }
@@ -319,12 +320,12 @@ pub(crate) fn unknown_family(path: &Path) -> Option<String> {
     families.into_iter().find(|name| !FAMILIES.contains(&name.as_str()))
 }
 
-/// Opens RocksDB, even on a nearly full disk. `is_cramped` disables compactions.
-fn open_database(path: &Path, options: &Options, is_cramped: bool) -> Result<DB, rocksdb::Error> {
+/// Opens RocksDB, even on a nearly full disk. `is_space_low` disables compactions.
+fn open_database(path: &Path, options: &Options, is_space_low: bool) -> Result<DB, rocksdb::Error> {
     let cache = Cache::new_lru_cache(BLOCK_CACHE);
     let open = |options: &Options| {
         let mut family = family_options(&cache);
-        family.set_disable_auto_compactions(is_cramped);
+        family.set_disable_auto_compactions(is_space_low);
         let families = FAMILIES.map(|name| ColumnFamilyDescriptor::new(name, family.clone()));
         DB::open_cf_descriptors(options, path, families)
     };
@@ -355,12 +356,13 @@ fn write_ahead_logs(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Syncs the write-ahead logs, and also the directory unless all of them are `known`. Returns their paths.
-fn sync_write_ahead_logs(path: &Path, known: &[PathBuf]) -> Result<Vec<PathBuf>, StorageError> {
+/// Syncs the write-ahead logs, and also the directory unless all of them are `already_synced`. Returns their
+/// paths.
+fn sync_write_ahead_logs(path: &Path, already_synced: &[PathBuf]) -> Result<Vec<PathBuf>, StorageError> {
     let logs = write_ahead_logs(path).map_err(StorageError::io("list", path))?;
     // RocksDB deletes a log only after it has synced the tables with its contents.
     logs.iter().try_for_each(|log| sync_data_if_there(log))?;
-    if logs.iter().any(|log| !known.contains(log)) {
+    if logs.iter().any(|log| !already_synced.contains(log)) {
         sync_path(path)?;
     }
     Ok(logs)
@@ -447,7 +449,7 @@ impl Changes<'_> {
         if self.incomplete {
             return Err(store.disk_full());
         }
-        store.with(|db| db.write_opt(self.batch, &options))
+        store.with_db(|db| db.write_opt(self.batch, &options))
     }
 }
 

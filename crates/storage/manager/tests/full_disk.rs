@@ -135,7 +135,7 @@ fn child_compacts_until_the_disk_is_nearly_full() {
             1 << 20
         }
 
-        fn transferred(&self, _: usize) -> Result<(), StorageError> {
+        fn on_transferred(&self, _: usize) -> Result<(), StorageError> {
             Ok(())
         }
     }

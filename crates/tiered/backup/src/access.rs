@@ -33,7 +33,7 @@ use crate::contents;
 /// Timeout for the backup, chosen so that the client gets an error before its usual request timeout of 30 s.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay after the first poll of the bucket. Each further delay is longer by this amount.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_DELAY: Duration = Duration::from_millis(50);
 
 /// The ACLs and users at one metadata offset.
 struct AccessSnapshot {
@@ -46,14 +46,14 @@ impl AccessSnapshot {
         Self { offset: image.position.offset, security: Arc::clone(&image.security) }
     }
 
-    /// True if this backed-up state is `wanted` or a later one. `newest` is this node's metadata offset.
+    /// True if this backed-up state is `committed` or a later one. `newest` is this node's metadata offset.
     ///
     /// An equal state at or before `changed_after` does not count, because a pending backup that contains the
     /// grant may still replace it. An offset beyond `newest` proves nothing, because the cluster's metadata
     /// may have been rolled back.
-    fn includes(&self, wanted: &Self, changed_after: Offset, newest: Offset) -> bool {
-        (wanted.offset..=newest).contains(&self.offset)
-            || (self.offset > changed_after && same_acls_and_users(&self.security, &wanted.security))
+    fn includes(&self, committed: &Self, changed_after: Offset, newest: Offset) -> bool {
+        (committed.offset..=newest).contains(&self.offset)
+            || (self.offset > changed_after && same_acls_and_users(&self.security, &committed.security))
     }
 }
 
@@ -104,7 +104,7 @@ impl AccessBackup {
     /// The reason why the backup could not be confirmed within 20 s.
     pub fn confirm(self: Arc<Self>, before: Arc<Image>) -> BoxFuture<'static, Result<(), String>> {
         Box::pin(async move {
-            let Some(incarnation) = written_backup(&self.image.get()) else { return Ok(()) };
+            let Some(incarnation) = active_backup_id(&self.image.get()) else { return Ok(()) };
             let mut why = "object storage or the controller is not responding".to_owned();
             let waited = timeout(TIMEOUT, self.wait(incarnation, &before, &mut why)).await;
             waited.unwrap_or(Err(why))
@@ -118,28 +118,31 @@ impl AccessBackup {
         {
             return Err("the brokers' principal needs Describe on the cluster".to_owned());
         }
-        let wanted = AccessSnapshot::of(&self.image.get());
-        if !same_acls_and_users(&before.security, &wanted.security) {
+        let committed = AccessSnapshot::of(&self.image.get());
+        if !same_acls_and_users(&before.security, &committed.security) {
             self.changed_after.fetch_max(before.position.offset, Ordering::Relaxed);
         }
         let changed_after = self.changed_after.load(Ordering::Relaxed);
         let is_enough = |stored: &AccessSnapshot| {
-            stored.includes(&wanted, changed_after, self.image.get().position.offset)
+            stored.includes(&committed, changed_after, self.image.get().position.offset)
         };
         let mut reader = self.reader.lock().await;
-        let reader = Reader::opened(&mut reader, &self.config)?;
-        if reader.last.as_ref().is_some_and(|(_, stored)| stored.offset >= wanted.offset && is_enough(stored))
+        let reader = Reader::get_or_open(&mut reader, &self.config)?;
+        if reader
+            .last
+            .as_ref()
+            .is_some_and(|(_, stored)| stored.offset >= committed.offset && is_enough(stored))
         {
             return Ok(());
         }
-        reader.until(incarnation, &is_enough, why).await;
+        reader.poll_until(incarnation, &is_enough, why).await;
         Ok(())
     }
 }
 
 /// Returns the id of the backup. Returns `None` if nobody writes it, because backups have not started yet or
 /// because the broker that would write the metadata runs Apache Kafka.
-fn written_backup(image: &Image) -> Option<TopicId> {
+fn active_backup_id(image: &Image) -> Option<TopicId> {
     let catalog = image.topic(REMOTE_METADATA_TOPIC)?;
     let writer = image.brokers.get(&catalog.partition(0)?.leader);
     writer.is_none_or(|broker| broker.runs_ottla()).then_some(catalog.id)
@@ -153,7 +156,7 @@ struct Reader {
 
 impl Reader {
     /// Returns the reader in `slot`, which is opened at its first use.
-    fn opened<'a>(slot: &'a mut Option<Self>, config: &BrokerConfig) -> Result<&'a mut Self, String> {
+    fn get_or_open<'a>(slot: &'a mut Option<Self>, config: &BrokerConfig) -> Result<&'a mut Self, String> {
         match slot {
             Some(reader) => Ok(reader),
             empty => Ok(empty.insert(Self::open(config)?)),
@@ -169,13 +172,13 @@ impl Reader {
 
     /// Polls the bucket until its state satisfies `is_enough`, and keeps the latest reason for the delay in
     /// `why`.
-    async fn until(
+    async fn poll_until(
         &mut self,
         incarnation: TopicId,
         is_enough: &(dyn Fn(&AccessSnapshot) -> bool + Sync),
         why: &mut String,
     ) {
-        let mut pause = PAUSE;
+        let mut pause = POLL_DELAY;
         loop {
             *why = match self.newest(incarnation).await {
                 Ok(Some(stored)) if is_enough(stored) => return,
@@ -183,7 +186,7 @@ impl Reader {
                 Err(why) => why,
             };
             sleep(pause).await;
-            pause += PAUSE;
+            pause += POLL_DELAY;
         }
     }
 
@@ -194,7 +197,7 @@ impl Reader {
         let objects = self.bucket.list(&dir).await.map_err(|error| error.to_string())?;
         let names =
             objects.iter().filter_map(|it| BackupObjectName::parse(it.name.strip_prefix(dir.as_str())?));
-        let Some(name) = names.filter(|name| name.part == BackupSection::Metadata).max() else {
+        let Some(name) = names.filter(|name| name.section == BackupSection::Metadata).max() else {
             return Ok(None);
         };
         let path = format!("{dir}{name}");

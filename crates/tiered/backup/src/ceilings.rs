@@ -59,10 +59,10 @@ impl IdCeilings {
     /// # Errors
     /// A message with the remedy, if object storage fails, this cluster does not own the bucket, or this
     /// broker has no bucket configured.
-    pub fn store_for(self: Arc<Self>, notes: &[StateWrite]) -> BoxFuture<'static, Result<(), String>> {
+    pub fn store_for(self: Arc<Self>, reservations: &[StateWrite]) -> BoxFuture<'static, Result<(), String>> {
         let present = self.image.get().configs.broker_default().clone();
         let mut changed = Overrides::clone(&present);
-        notes.iter().for_each(|write| write.apply(&mut changed));
+        reservations.iter().for_each(|write| write.apply(&mut changed));
         Box::pin(async move {
             let needed = &Ceiling::all_of(&changed)? - &Ceiling::all_of(&present)?;
             self.store(needed).await

@@ -103,8 +103,8 @@ pub(crate) fn encode_metadata(
 /// Returns the cluster id, the metadata and the settings. The cluster id and the topic names are validated,
 /// so they are safe to use in files and file names.
 pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image, Settings), String> {
-    let (head, mut records) = entries.split_first().ok_or("it is empty")?;
-    let mut lines = str::from_utf8(head).unwrap_or_default().lines();
+    let (header, mut records) = entries.split_first().ok_or("it is empty")?;
+    let mut lines = str::from_utf8(header).unwrap_or_default().lines();
     let cluster_id = lines.next().filter(|id| !id.is_empty() && !id.contains(char::is_control));
     let cluster_id = cluster_id.ok_or("its cluster id is invalid")?;
     let mut image = Image::new();
@@ -158,8 +158,8 @@ pub(crate) fn decode_starts(entries: &[Bytes]) -> Result<LogStarts, String> {
 
 /// Raises the log start offset and the local log start offset of a partition. Neither ever decreases.
 pub(crate) fn raise(starts: &mut LogStarts, id: TopicPartitionId, remote: Range<Offset>) {
-    let known = starts.entry(id).or_default();
-    *known = remote.start.max(known.start)..remote.end.max(known.end);
+    let current = starts.entry(id).or_default();
+    *current = remote.start.max(current.start)..remote.end.max(current.end);
 }
 
 #[cfg(test)]

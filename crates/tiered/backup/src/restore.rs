@@ -66,11 +66,11 @@ pub struct Plan {
     /// The configuration of this node, with the restored dynamic defaults.
     config: BrokerConfig,
     /// The partitions of tiered topics.
-    chains: BTreeMap<TopicPartitionId, RecoveredLog>,
+    tiered_logs: BTreeMap<TopicPartitionId, RecoveredLog>,
     /// Deleted segments whose objects still exist.
     deleted: BTreeMap<TopicPartitionId, Vec<RemoteSegment>>,
     /// The partitions of compacted topics.
-    logs: CompactedLogs,
+    compacted_logs: CompactedLogs,
     positions: Positions,
     unknown_groups: UnknownGroups,
     /// Corrupt segments beyond the restored ends of their partitions, which are discarded.
@@ -78,9 +78,9 @@ pub struct Plan {
     last_unowned_copy: Option<Millis>,
     /// Names of the topics that are missing from the metadata backup, and were restored from their
     /// descriptions.
-    added: Vec<String>,
+    added_topics: Vec<String>,
     /// Defaults of the lost cluster that are now set on topics, each as `key=value`.
-    kept: BTreeSet<String>,
+    kept_defaults: BTreeSet<String>,
     /// Summary lines about data that is not restored for reasons other than corruption.
     left_out: Vec<String>,
     corruption: Vec<String>,
@@ -100,13 +100,13 @@ impl Plan {
         progress: Progress<'a>,
     ) -> LocalBoxFuture<'a, Result<Self, String>> {
         Box::pin(async move {
-            let described = TopicDescriptions::read(bucket).await?;
+            let descriptions = TopicDescriptions::read(bucket).await?;
             let backup =
-                Backup::read(bucket, options.from, &described.intact, config.remote.metadata_partitions)
+                Backup::read(bucket, options.from, &descriptions.intact, config.remote.metadata_partitions)
                     .await?;
             let mut plan = Self::new(backup, config);
-            plan.merge_topics(&described, options.with_deleted);
-            let read = plan.read_segments(bucket, &described, options.with_deleted, progress).await;
+            plan.merge_topics(&descriptions, options.with_deleted);
+            let read = plan.read_segments(bucket, &descriptions, options.with_deleted, progress).await;
             read.map_err(|error| error.to_string())?;
             plan.report_absent();
             plan.read_compacted(bucket).await?;
@@ -121,15 +121,15 @@ impl Plan {
             config: config.with_dynamic_configs(backup.image.configs.broker_default(), &Overrides::new()),
             corruption: std::mem::take(&mut backup.corruption),
             backup,
-            chains: BTreeMap::new(),
+            tiered_logs: BTreeMap::new(),
             deleted: BTreeMap::new(),
-            logs: CompactedLogs::default(),
+            compacted_logs: CompactedLogs::default(),
             positions: Positions::default(),
             unknown_groups: UnknownGroups::default(),
             discarded: Vec::new(),
             last_unowned_copy: None,
-            added: Vec::new(),
-            kept: BTreeSet::new(),
+            added_topics: Vec::new(),
+            kept_defaults: BTreeSet::new(),
             left_out: Vec::new(),
         }
     }
@@ -161,7 +161,7 @@ impl Plan {
     /// Reports records that are missing at the start of partitions. They count as data loss unless retention
     /// could have deleted them.
     fn report_absent(&mut self) {
-        for (id, chain) in self.chains.iter().filter(|(_, chain)| !chain.absent.is_empty()) {
+        for (id, chain) in self.tiered_logs.iter().filter(|(_, chain)| !chain.absent.is_empty()) {
             let Some(topic) = self.backup.image.topic_by_id(id.topic) else { continue };
             let first = chain.absent.start;
             let last = chain.absent.end - 1;
@@ -195,7 +195,7 @@ impl Plan {
 
     /// Returns the number of partitions of a topic in the new cluster.
     fn partition_count(&self, topic: &Topic) -> i32 {
-        let last = self.chains.range(partitions_of(topic.id)).next_back();
+        let last = self.tiered_logs.range(partitions_of(topic.id)).next_back();
         last.map_or(topic.partition_count(), |(id, _)| id.partition + 1)
     }
 
@@ -204,7 +204,10 @@ impl Plan {
         let in_metadata =
             self.image().partition_by_id(id.topic, id.partition).map_or(0, |old| old.leader_epoch);
         let in_commits = self.positions.leader_epochs.get(&id).copied().unwrap_or(0);
-        let in_records = self.chains.get(&id).map_or(self.logs.newest_epoch(id), |chain| chain.newest_epoch);
+        let in_records = self
+            .tiered_logs
+            .get(&id)
+            .map_or(self.compacted_logs.newest_epoch(id), |chain| chain.newest_epoch);
         in_records.max(in_metadata).max(in_commits)
     }
 
@@ -222,7 +225,7 @@ fn partitions_of(topic: TopicId) -> std::ops::RangeInclusive<TopicPartitionId> {
 }
 
 /// Formats a wall-clock time in UTC.
-fn show_time(at: Millis) -> String {
+fn format_time(at: Millis) -> String {
     let Ok(utc) = time::OffsetDateTime::from_unix_timestamp(at.0.div_euclid(1000)) else {
         return format!("{} ms after 1970", at.0);
     };

@@ -67,45 +67,45 @@ pub struct BackupDependencies {
 
 /// Starts the task that runs a round every `ottla.remote.backup.interval.ms`. Shutdown does not wait for the
 /// bucket.
-pub fn start(parts: BackupDependencies) -> Task {
-    Task::start("backups", run(parts))
+pub fn start(deps: BackupDependencies) -> Task {
+    Task::start("backups", run(deps))
 }
 
-async fn run(parts: BackupDependencies) {
-    let Ok(interval_ms) = u64::try_from(parts.replicas.config().remote.backup_interval_ms) else { return };
+async fn run(deps: BackupDependencies) {
+    let Ok(interval_ms) = u64::try_from(deps.replicas.config().remote.backup_interval_ms) else { return };
     let interval = Duration::from_millis(interval_ms);
-    let counts = &parts.counts;
-    let mut memory = WriterState::default();
+    let counts = &deps.counts;
+    let mut state = WriterState::default();
     let mut health = Health::default();
     loop {
         let mut pause = interval.min(RETRY);
-        let at = parts.clock.wall();
-        let seen = early::UrgentMetadata::of(&parts.image.get());
-        let incarnation = parts.replicas.image().topic(REMOTE_METADATA_TOPIC).map(|topic| topic.id);
+        let at = deps.clock.wall();
+        let seen = early::UrgentMetadata::of(&deps.image.get());
+        let incarnation = deps.replicas.image().topic(REMOTE_METADATA_TOPIC).map(|topic| topic.id);
         if let Some(incarnation) = incarnation {
-            if memory.incarnation != incarnation {
-                memory = WriterState { incarnation, since: at, ..WriterState::default() };
+            if state.incarnation != incarnation {
+                state = WriterState { incarnation, since: at, ..WriterState::default() };
             }
             // Groups' first commits in a topic wait for the backup. Dropping `waiting` below releases them.
-            let waiting = parts.groups.first_commits().take();
-            let round = Box::pin(round(&parts, &mut memory, at));
-            let outcome = match run_while(|| parts.replicas.has_session(), round).await {
+            let waiting = deps.groups.first_commits().take();
+            let round = Box::pin(round(&deps, &mut state, at));
+            let outcome = match run_while(|| deps.replicas.has_session(), round).await {
                 Some(outcome) => outcome.unwrap_or_else(Outcome::Failed),
                 None => Outcome::Incomplete(
                     "this broker has no controller session. Check its connection to the controllers".into(),
                 ),
             };
-            parts.groups.first_commits().set_backup_healthy(!matches!(outcome, Outcome::Failed(_)));
+            deps.groups.first_commits().set_backup_healthy(!matches!(outcome, Outcome::Failed(_)));
             drop(waiting);
             if matches!(outcome, Outcome::Complete) {
                 pause = interval;
                 counts.complete_at.set(at.0);
             }
-            if health.record(outcome, parts.clock.ticks()) {
+            if health.record(outcome, deps.clock.ticks()) {
                 counts.errors.add(1);
             }
         }
-        early::store_until_round(&parts, &mut memory, seen, pause).await;
+        early::store_until_round(&deps, &mut state, seen, pause).await;
     }
 }
 
@@ -131,18 +131,18 @@ struct WriterState {
 }
 
 /// Writes the parts that have changed, and deletes their oldest generations.
-async fn round(parts: &BackupDependencies, memory: &mut WriterState, at: Millis) -> Result<Outcome, String> {
-    memory.rounds += 1;
-    let round = Round::begin(parts, memory, at).await?;
-    memory.written.clear();
-    let outcome = round.write_all(memory).await;
-    memory.has_metadata = round.listed.newest(BackupSection::Metadata).is_some()
-        || memory.written.contains_key(&BackupSection::Metadata);
+async fn round(deps: &BackupDependencies, state: &mut WriterState, at: Millis) -> Result<Outcome, String> {
+    state.rounds += 1;
+    let round = Round::begin(deps, state, at).await?;
+    state.written.clear();
+    let outcome = round.write_all(state).await;
+    state.has_metadata = round.listed.newest(BackupSection::Metadata).is_some()
+        || state.written.contains_key(&BackupSection::Metadata);
     // Old objects are deleted after a failure too. Otherwise one failing part would let them pile up.
-    let deleted = round.delete_replaced(memory).await;
+    let deleted = round.delete_replaced(state).await;
     let outcome = outcome?;
     deleted?;
-    if !memory.has_metadata {
+    if !state.has_metadata {
         let why = format!("the backup has no metadata. Check the leader of {REMOTE_METADATA_TOPIC}-0");
         return Ok(Outcome::Incomplete(why));
     }
@@ -150,89 +150,88 @@ async fn round(parts: &BackupDependencies, memory: &mut WriterState, at: Millis)
 }
 
 /// Returns the partitions of a topic that this broker leads, in order, with their leader epochs.
-fn led(parts: &BackupDependencies, image: &Image, topic: &str) -> Vec<(i32, LeaderEpoch)> {
+fn led_partitions(deps: &BackupDependencies, image: &Image, topic: &str) -> Vec<(i32, LeaderEpoch)> {
     let partitions = image.topic(topic).into_iter().flat_map(|topic| topic.iter());
-    let led = partitions.filter(|(_, partition)| partition.leader == parts.replicas.node());
+    let led = partitions.filter(|(_, partition)| partition.leader == deps.replicas.node());
     led.map(|(index, partition)| (index, partition.leader_epoch)).collect()
 }
 
 /// One run of the backup, with the listing of the bucket that it works from.
 struct Round<'a> {
-    parts: &'a BackupDependencies,
+    deps: &'a BackupDependencies,
     dir: String,
     /// The objects of the backup before this round.
     listed: Generations,
     at: Millis,
     number: u64,
     /// The objects that were up to date in the previous round.
-    before: HashMap<BackupSection, (BackupObjectName, u64)>,
+    previously_written: HashMap<BackupSection, (BackupObjectName, u64)>,
 }
 
 impl<'a> Round<'a> {
     /// Confirms the bucket's owner, and lists the backup.
-    async fn begin(parts: &'a BackupDependencies, memory: &WriterState, at: Millis) -> Result<Self, String> {
-        parts.owner.confirm().await?;
-        let dir = one_backup(parts.bucket.prefix(), memory.incarnation);
-        let objects = parts.bucket.list(&dir).await.map_err(|error| error.to_string())?;
+    async fn begin(deps: &'a BackupDependencies, state: &WriterState, at: Millis) -> Result<Self, String> {
+        deps.owner.confirm().await?;
+        let dir = one_backup(deps.bucket.prefix(), state.incarnation);
+        let objects = deps.bucket.list(&dir).await.map_err(|error| error.to_string())?;
         let names =
             objects.iter().filter_map(|it| BackupObjectName::parse(it.name.strip_prefix(dir.as_str())?));
         let listed = Generations(names.collect());
-        Ok(Self { parts, dir, listed, at, number: memory.rounds, before: memory.written.clone() })
+        Ok(Self { deps, dir, listed, at, number: state.rounds, previously_written: state.written.clone() })
     }
 
     /// Writes the metadata after the other parts, because it makes a new backup visible to a restore.
-    async fn write_all(&self, memory: &mut WriterState) -> Result<Outcome, String> {
-        let image = self.parts.replicas.image();
-        let node = self.parts.replicas.node();
-        let settings =
-            vec![block_in_place(|| contents::Settings::of(&self.parts.replicas.config())).encode()];
-        memory.written.insert(
+    async fn write_all(&self, state: &mut WriterState) -> Result<Outcome, String> {
+        let image = self.deps.replicas.image();
+        let node = self.deps.replicas.node();
+        let settings = vec![block_in_place(|| contents::Settings::of(&self.deps.replicas.config())).encode()];
+        state.written.insert(
             BackupSection::Settings(node),
             self.store(BackupSection::Settings(node), 0, settings).await?,
         );
-        let starts = self.starts(&image, &mut memory.starts).await?;
-        memory
+        let starts = self.starts(&image, &mut state.starts).await?;
+        state
             .written
             .insert(BackupSection::Starts(node), self.store(BackupSection::Starts(node), 0, starts).await?);
 
-        let outcome = self.write_positions(&image, memory).await?;
+        let outcome = self.write_positions(&image, state).await?;
 
-        let first = led(self.parts, &image, REMOTE_METADATA_TOPIC).first().copied();
+        let first = led_partitions(self.deps, &image, REMOTE_METADATA_TOPIC).first().copied();
         if let Some((0, epoch)) = first {
-            self.store_metadata(&image, epoch, memory).await?;
+            self.store_metadata(&image, epoch, state).await?;
         }
 
         // Record which objects are still current, because unchanged ones keep their old timestamps.
-        let names: Vec<Bytes> = memory.written.values().map(|(name, _)| name.to_string().into()).collect();
-        memory
+        let names: Vec<Bytes> = state.written.values().map(|(name, _)| name.to_string().into()).collect();
+        state
             .written
             .insert(BackupSection::Valid(node), (self.put(BackupSection::Valid(node), 0, &names).await?, 0));
         Ok(outcome)
     }
 
     /// Brings the known log starts up to date, and returns their entries.
-    async fn starts(&self, image: &Image, known: &mut Option<LogStarts>) -> Result<Vec<Bytes>, String> {
-        let mut starts = match known.take() {
+    async fn starts(&self, image: &Image, cached: &mut Option<LogStarts>) -> Result<Vec<Bytes>, String> {
+        let mut starts = match cached.take() {
             Some(starts) => starts,
             None => self.earlier_starts().await?,
         };
         Ok(block_in_place(|| {
             starts.retain(|id, _| image.topic_by_id(id.topic).is_some());
-            self.parts.replicas.each(|replica| {
+            self.deps.replicas.each(|replica| {
                 let view = replica.view();
                 if view.is_leader && view.local_start > 0 && replica.settings().tiering.is_some() {
                     contents::raise(&mut starts, replica.id(), view.log_start..view.local_start);
                 }
             });
-            contents::encode_starts(known.insert(starts))
+            contents::encode_starts(cached.insert(starts))
         }))
     }
 
     /// Reads the log start offsets that this broker wrote before its restart, from the newest intact object.
     async fn earlier_starts(&self) -> Result<LogStarts, String> {
-        let part = BackupSection::Starts(self.parts.replicas.node());
+        let part = BackupSection::Starts(self.deps.replicas.node());
         let mut names: Vec<BackupObjectName> =
-            self.listed.0.iter().copied().filter(|name| name.part == part).collect();
+            self.listed.0.iter().copied().filter(|name| name.section == part).collect();
         names.sort();
         while let Some(name) = names.pop() {
             if let Some(entries) = self.read(name).await?
@@ -248,18 +247,18 @@ impl<'a> Round<'a> {
     async fn store_shards(
         &self,
         shards: &[(i32, LeaderEpoch)],
-        memory: &mut WriterState,
+        state: &mut WriterState,
     ) -> Result<Outcome, String> {
         let mut outcome = Outcome::Complete;
-        for some in shards.chunks(PARALLEL_SHARDS) {
+        for batch in shards.chunks(PARALLEL_SHARDS) {
             let mut running = Vec::new();
-            for (shard, epoch) in some {
+            for (shard, epoch) in batch {
                 running.push(self.store_offsets(*shard, *epoch));
             }
             let results = join_all(running).await;
-            for ((shard, _), result) in some.iter().zip(results) {
+            for ((shard, _), result) in batch.iter().zip(results) {
                 match result? {
-                    Some(stored) => _ = memory.written.insert(stored.0.part, stored),
+                    Some(stored) => _ = state.written.insert(stored.0.section, stored),
                     None => {
                         outcome = Outcome::Incomplete(format!(
                             "the groups of {OFFSETS_TOPIC}-{shard} are not responding. Check its replicas, \
@@ -274,24 +273,24 @@ impl<'a> Round<'a> {
 
     /// Writes the positions of consumers, and then the log end offsets, which thus include all output for
     /// those positions.
-    async fn write_positions(&self, image: &Image, memory: &mut WriterState) -> Result<Outcome, String> {
-        let node = self.parts.replicas.node();
-        let outcome = self.store_shards(&led(self.parts, image, OFFSETS_TOPIC), memory).await?;
-        if let Some(entries) = positions::collect_sources(self.parts) {
-            memory.written.insert(
+    async fn write_positions(&self, image: &Image, state: &mut WriterState) -> Result<Outcome, String> {
+        let node = self.deps.replicas.node();
+        let outcome = self.store_shards(&led_partitions(self.deps, image, OFFSETS_TOPIC), state).await?;
+        if let Some(entries) = positions::collect_sources(self.deps) {
+            state.written.insert(
                 BackupSection::Sources(node),
                 self.store(BackupSection::Sources(node), 0, entries).await?,
             );
         }
-        let mut known = self.listed.0.clone();
-        known.extend(memory.written.values().map(|(name, _)| *name));
-        let Some(entries) = positions::collect_ends(self.parts, &known).await else {
+        let mut existing_objects = self.listed.0.clone();
+        existing_objects.extend(state.written.values().map(|(name, _)| *name));
+        let Some(entries) = positions::collect_ends(self.deps, &existing_objects).await else {
             let why = "no controller confirmed that this broker's metadata is current. Check the \
                 controllers. With an authorizer, allow Describe on the cluster for the brokers' \
                 principal";
             return Ok(Outcome::Incomplete(why.into()));
         };
-        memory
+        state
             .written
             .insert(BackupSection::Ends(node), self.store(BackupSection::Ends(node), 0, entries).await?);
         Ok(outcome)
@@ -304,7 +303,7 @@ impl<'a> Round<'a> {
         shard: i32,
         epoch: LeaderEpoch,
     ) -> Result<Option<(BackupObjectName, u64)>, String> {
-        let Some(entries) = positions::collect_groups(self.parts, shard).await? else { return Ok(None) };
+        let Some(entries) = positions::collect_groups(self.deps, shard).await? else { return Ok(None) };
         self.store(BackupSection::Offsets(shard), epoch, entries).await.map(Some)
     }
 
@@ -313,21 +312,21 @@ impl<'a> Round<'a> {
         &self,
         image: &Image,
         epoch: LeaderEpoch,
-        memory: &mut WriterState,
+        state: &mut WriterState,
     ) -> Result<(), String> {
-        if let Some(reason) = self.parts.owner.hold() {
+        if let Some(reason) = self.deps.owner.hold() {
             return Err(format!("the metadata backup is not updated, because {reason}"));
         }
-        let settings = block_in_place(|| contents::Settings::of(&self.parts.replicas.config()));
-        let entries = block_in_place(|| contents::encode_metadata(&self.parts.cluster_id, image, &settings))?;
+        let settings = block_in_place(|| contents::Settings::of(&self.deps.replicas.config()));
+        let entries = block_in_place(|| contents::encode_metadata(&self.deps.cluster_id, image, &settings))?;
         // A client that changes ACLs or users waits for a newer object. One must therefore be written even if
         // the contents are unchanged, which happens if the change reverts one that was never backed up.
-        let is_awaited = !Arc::ptr_eq(&memory.security, &image.security);
+        let is_awaited = !Arc::ptr_eq(&state.security, &image.security);
         for part in [BackupSection::MetadataCopy, BackupSection::Metadata] {
-            let before = if is_awaited { None } else { self.before.get(&part).copied() };
-            memory.written.insert(part, self.store_unless(before, part, epoch, entries.clone()).await?);
+            let before = if is_awaited { None } else { self.previously_written.get(&part).copied() };
+            state.written.insert(part, self.store_unless(before, part, epoch, entries.clone()).await?);
         }
-        memory.security = Arc::clone(&image.security);
+        state.security = Arc::clone(&image.security);
         Ok(())
     }
 

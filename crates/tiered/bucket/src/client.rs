@@ -19,7 +19,7 @@ pub(crate) struct Client {
     pub(crate) objects: Arc<dyn ObjectStore>,
     /// The same store through the low-level multipart API, which allows retrying a single part. `None` for a
     /// directory.
-    pub(crate) parts: Option<Arc<dyn MultipartStore>>,
+    pub(crate) multipart: Option<Arc<dyn MultipartStore>>,
 }
 
 /// What a write request creates.
@@ -39,43 +39,43 @@ fn path(name: &str) -> Result<Path, Cause> {
     Path::parse(name).map_err(|_| Cause::InvalidName)
 }
 
-fn listed(object: &ObjectMeta) -> ObjectInfo {
+fn object_info(object: &ObjectMeta) -> ObjectInfo {
     let modified = Millis(object.last_modified.timestamp_millis());
     ObjectInfo { name: object.location.to_string(), size: object.size, modified }
 }
 
 /// Reads the response body, which must have exactly `expected` bytes, into the end of `out`.
-async fn receive<B>(answer: GetResult, expected: u64, mut out: B) -> Result<B, Cause>
+async fn receive<B>(response: GetResult, expected: u64, mut out: B) -> Result<B, Cause>
 where
     B: AsMut<[u8]> + Send + 'static,
 {
-    Cause::check_size(expected, answer.range.end.saturating_sub(answer.range.start))?;
+    Cause::check_size(expected, response.range.end.saturating_sub(response.range.start))?;
     let start = out.as_mut().len() - expected as usize;
-    if let GetResultPayload::File(file, _) = answer.payload {
+    if let GetResultPayload::File(file, _) = response.payload {
         // Read the file directly, because the library would read into newly allocated memory, whose first use
         // costs more than the read itself.
-        let read = move || file.read_exact_at(&mut out.as_mut()[start..], answer.range.start).map(|()| out);
+        let read = move || file.read_exact_at(&mut out.as_mut()[start..], response.range.start).map(|()| out);
         return Ok(tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??);
     }
-    let mut body = answer.into_stream();
-    let mut found = 0;
+    let mut body = response.into_stream();
+    let mut received = 0;
     while let Some(bytes) = body.try_next().await? {
-        let at = start + found;
-        found += bytes.len();
-        let Some(room) = out.as_mut().get_mut(at..start + found) else { break };
-        room.copy_from_slice(&bytes);
+        let at = start + received;
+        received += bytes.len();
+        let Some(target) = out.as_mut().get_mut(at..start + received) else { break };
+        target.copy_from_slice(&bytes);
     }
-    Cause::check_size(expected, found as u64).map(|()| out)
+    Cause::check_size(expected, received as u64).map(|()| out)
 }
 
 impl Client {
     pub(crate) fn of_cloud(store: impl ObjectStore + MultipartStore) -> Self {
         let store = Arc::new(store);
-        Self { objects: store.clone(), parts: Some(store) }
+        Self { objects: store.clone(), multipart: Some(store) }
     }
 
-    fn parts(&self) -> Result<&dyn MultipartStore, Cause> {
-        self.parts.as_deref().ok_or_else(|| Cause::Unexpected("a directory has no parts".to_owned()))
+    fn multipart(&self) -> Result<&dyn MultipartStore, Cause> {
+        self.multipart.as_deref().ok_or_else(|| Cause::Unexpected("a directory has no parts".to_owned()))
     }
 
     /// Writes an object or a part. Returns the id of the part, or an empty string for an object.
@@ -91,7 +91,7 @@ impl Client {
             WriteTarget::NewObject => PutMode::Create,
             WriteTarget::Part { upload, number } => {
                 return Ok(self
-                    .parts()?
+                    .multipart()?
                     .put_part(&path, &upload.to_owned(), number, bytes.into())
                     .await?
                     .content_id);
@@ -108,21 +108,21 @@ impl Client {
 
     /// Returns the id of a new multipart upload.
     pub(crate) async fn begin(&self, name: &str) -> Result<String, Cause> {
-        Ok(self.parts()?.create_multipart(&path(name)?).await?)
+        Ok(self.multipart()?.create_multipart(&path(name)?).await?)
     }
 
     pub(crate) async fn complete(&self, name: &str, upload: &str, parts: Vec<String>) -> Result<(), Cause> {
         let parts = parts.into_iter().map(|content_id| PartId { content_id }).collect();
-        self.parts()?.complete_multipart(&path(name)?, &upload.to_owned(), parts).await?;
+        self.multipart()?.complete_multipart(&path(name)?, &upload.to_owned(), parts).await?;
         Ok(())
     }
 
     pub(crate) async fn abort(&self, name: &str, upload: &str) -> Result<(), Cause> {
-        Ok(self.parts()?.abort_multipart(&path(name)?, &upload.to_owned()).await?)
+        Ok(self.multipart()?.abort_multipart(&path(name)?, &upload.to_owned()).await?)
     }
 
     pub(crate) async fn head(&self, name: &str) -> Result<ObjectInfo, Cause> {
-        Ok(listed(&self.objects.head(&path(name)?).await?))
+        Ok(object_info(&self.objects.head(&path(name)?).await?))
     }
 
     async fn open(&self, name: &str, range: Option<Range<u64>>) -> Result<GetResult, Cause> {
@@ -130,12 +130,12 @@ impl Client {
     }
 
     pub(crate) async fn get(&self, name: &str, max: u64) -> Result<Bytes, Cause> {
-        let answer = self.open(name, None).await?;
-        let found = answer.meta.size;
-        if found > max {
-            return Err(Cause::TooLarge { max, found });
+        let response = self.open(name, None).await?;
+        let size = response.meta.size;
+        if size > max {
+            return Err(Cause::TooLarge { max, found: size });
         }
-        Ok(receive(answer, found, BytesMut::zeroed(found as usize)).await?.freeze())
+        Ok(receive(response, size, BytesMut::zeroed(size as usize)).await?.freeze())
     }
 
     /// Fills the end of `out` with a range of an object. An empty range needs no request.
@@ -157,11 +157,11 @@ impl Client {
         crc: u32,
     ) -> Result<(), Cause> {
         let mut body = self.open(name, range).await?.into_stream();
-        let mut found = 0;
+        let mut actual_crc = 0;
         while let Some(bytes) = body.try_next().await? {
-            found = crc32c::crc32c_append(found, &bytes);
+            actual_crc = crc32c::crc32c_append(actual_crc, &bytes);
         }
-        if found == crc { Ok(()) } else { Err(Cause::Corrupted) }
+        if actual_crc == crc { Ok(()) } else { Err(Cause::Corrupted) }
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Cause> {
@@ -178,18 +178,18 @@ impl Client {
         let below = path(directory)?;
         let below = (!directory.is_empty()).then_some(&below);
         // A start offset saves nothing in a file system, which has to read all names anyway.
-        let objects = if after.is_empty() || self.parts.is_none() {
+        let objects = if after.is_empty() || self.multipart.is_none() {
             self.objects.list(below)
         } else {
             self.objects.list_with_offset(below, &path(after)?)
         };
-        Ok(objects.map_ok(|object| listed(&object)).err_into().boxed())
+        Ok(objects.map_ok(|object| object_info(&object)).err_into().boxed())
     }
 
     /// Returns the subdirectories of a directory, each with a trailing slash.
     pub(crate) async fn directories(&self, directory: &str) -> Result<Vec<String>, Cause> {
         let path = path(directory)?;
-        let found = self.objects.list_with_delimiter((!directory.is_empty()).then_some(&path)).await?;
-        Ok(found.common_prefixes.iter().map(|name| format!("{name}/")).collect())
+        let listing = self.objects.list_with_delimiter((!directory.is_empty()).then_some(&path)).await?;
+        Ok(listing.common_prefixes.iter().map(|name| format!("{name}/")).collect())
     }
 }

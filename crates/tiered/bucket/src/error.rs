@@ -3,7 +3,7 @@
 use std::{error::Error, io, time::Duration};
 
 use crate::{
-    symptom::{Symptom, symptoms, without_document},
+    symptom::{Symptom, shorten_xml_response, symptoms},
     transport::Stalled,
 };
 
@@ -183,7 +183,7 @@ pub(crate) fn describe(error: &(dyn Error + 'static), secrets: &[String]) -> Str
     {
         text = format!("{before} - {after}");
     }
-    let text = without_document(&text);
+    let text = shorten_xml_response(&text);
     let words: Vec<String> = text.split_whitespace().map(without_url_secrets).collect();
     words.join(" ").chars().take(MAX_CAUSE_CHARS).collect()
 }

@@ -53,7 +53,7 @@ pub struct Bucket {
     store: Arc<Store>,
     prefix: String,
     /// The buffer pool for parts, which is kept alive only by uploads.
-    parts: Mutex<Weak<BufferPool>>,
+    part_buffers: Mutex<Weak<BufferPool>>,
 }
 
 impl Bucket {
@@ -65,7 +65,7 @@ impl Bucket {
         Ok(Self {
             store: Arc::new(Store::open(config)?),
             prefix: config.prefix.clone(),
-            parts: Mutex::default(),
+            part_buffers: Mutex::default(),
         })
     }
 
@@ -135,8 +135,8 @@ impl Bucket {
             // Run the one-time checksum test now, so that it does not lengthen the race window between the
             // read and the write.
             store.verification_of_objects().await?;
-            let mut found = store.client.get(name, bytes.len() as u64).await;
-            if matches!(found, Err(Cause::Store(object_store::Error::NotFound { .. }))) {
+            let mut contents = store.client.get(name, bytes.len() as u64).await;
+            if matches!(contents, Err(Cause::Store(object_store::Error::NotFound { .. }))) {
                 match store.write(name, WriteTarget::NewObject, bytes.clone()).await {
                     // A retried request may have found the object that its own first attempt created, so the
                     // read below decides.
@@ -146,11 +146,11 @@ impl Bucket {
                     }
                     Err(cause) => return Err(cause),
                 }
-                found = store.client.get(name, bytes.len() as u64).await;
+                contents = store.client.get(name, bytes.len() as u64).await;
             }
-            match found {
+            match contents {
                 Err(Cause::TooLarge { .. }) => Ok(false),
-                found => Ok(found? == bytes),
+                contents => Ok(contents? == bytes),
             }
         })
     }
@@ -165,7 +165,7 @@ impl Bucket {
                 Err(Cause::Store(object_store::Error::NotFound { .. })) => {
                     self.store.check_root().await.map(|()| None)
                 }
-                found => found.map(Some),
+                result => result.map(Some),
             }
         })
     }
@@ -173,7 +173,7 @@ impl Bucket {
     /// Begins the upload of a large object, without making a request yet.
     #[must_use]
     pub fn upload(&self, name: &str) -> Upload {
-        let mut shared = self.parts.lock();
+        let mut shared = self.part_buffers.lock();
         let buffers = shared.upgrade().unwrap_or_else(|| BufferPool::new(upload::KEPT_BYTES));
         *shared = Arc::downgrade(&buffers);
         Upload::new(Arc::clone(&self.store), name, buffers)
@@ -231,11 +231,12 @@ impl Bucket {
                 let deleted = self.store.change("delete", name, self.store.client.delete(name)).await;
                 deleted.or_else(|error| if error.is_missing() { Ok(()) } else { Err(error) })?;
                 if let Some(root) = self.store.root.clone() {
-                    let own = (*name).to_owned();
-                    let tidy =
-                        tokio::task::spawn_blocking(move || directory::clean_up_after_delete(&root, &own));
+                    let owned_name = (*name).to_owned();
+                    let cleanup = tokio::task::spawn_blocking(move || {
+                        directory::clean_up_after_delete(&root, &owned_name)
+                    });
                     self.store
-                        .request("delete", name, async { Ok(tidy.await.map_err(io::Error::other)??) })
+                        .request("delete", name, async { Ok(cleanup.await.map_err(io::Error::other)??) })
                         .await?;
                 }
             }

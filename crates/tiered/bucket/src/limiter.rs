@@ -5,7 +5,7 @@ use tokio::sync::{Mutex, watch};
 /// Grants permits to callers in the order of their arrival.
 pub(crate) struct Limiter {
     /// Held by the caller that is next in line. Tokio's mutex is fair, which keeps the callers in order.
-    turn: Mutex<()>,
+    queue: Mutex<()>,
     state: watch::Sender<State>,
 }
 
@@ -20,27 +20,27 @@ struct State {
 /// Permits acquired from a limit. Dropping the value releases them to the next caller.
 pub struct Permit {
     state: watch::Sender<State>,
-    places: usize,
+    permits: usize,
 }
 
 impl Limiter {
     pub(crate) fn new(limit: usize) -> Self {
-        Self { turn: Mutex::new(()), state: watch::Sender::new(State { held: 0, limit, successes: 0 }) }
+        Self { queue: Mutex::new(()), state: watch::Sender::new(State { held: 0, limit, successes: 0 }) }
     }
 
-    /// Waits for `places` permits. If none are in use, the caller gets them even if that exceeds the limit,
+    /// Waits for `permits` permits. If none are in use, the caller gets them even if that exceeds the limit,
     /// so that it cannot wait forever.
-    pub(crate) async fn acquire(&self, places: usize) -> Permit {
-        let _turn = self.turn.lock().await;
+    pub(crate) async fn acquire(&self, permits: usize) -> Permit {
+        let _first_in_queue = self.queue.lock().await;
         // The sender lives as long as `self`.
         drop(
             self.state
                 .subscribe()
-                .wait_for(|state| state.held == 0 || state.held + places <= state.limit)
+                .wait_for(|state| state.held == 0 || state.held + permits <= state.limit)
                 .await,
         );
-        self.state.send_modify(|state| state.held += places);
-        Permit { state: self.state.clone(), places }
+        self.state.send_modify(|state| state.held += permits);
+        Permit { state: self.state.clone(), permits }
     }
 
     /// Returns the number of permits in use.
@@ -74,7 +74,7 @@ impl Limiter {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.state.send_modify(|state| state.held -= self.places);
+        self.state.send_modify(|state| state.held -= self.permits);
     }
 }
 

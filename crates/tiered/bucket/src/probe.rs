@@ -31,7 +31,7 @@ impl Bucket {
             self.create(&name, Bytes::from_static(TEXT)).await?;
             let tried = self.try_object(&directory, &name).await;
             let deleted = self.delete(&[name.as_str()]).await;
-            tried.and_then(|abilities| deleted.map(|()| abilities))
+            tried.and_then(|capabilities| deleted.map(|()| capabilities))
         })
     }
 
@@ -45,7 +45,7 @@ impl Bucket {
                 &Cause::Unexpected("the listing lacks the new object".to_owned()),
             ));
         }
-        let again =
+        let second_create =
             store.with_timeout(store.write(name, WriteTarget::NewObject, Bytes::from_static(TEXT))).await;
 
         // Pad the object so that the text spans the boundary between two parts.
@@ -58,12 +58,12 @@ impl Bucket {
         Ok(StoreCapabilities {
             objects: store.request("write", name, store.verification_of_objects()).await?,
             parts: store.request("write", name, store.verification_of_parts()).await?,
-            has_conditional_writes: matches!(again, Err(Cause::Exists)),
+            has_conditional_writes: matches!(second_create, Err(Cause::Exists)),
         })
     }
 
     async fn expect_text(&self, name: &str, at: u64) -> Result<(), BucketError> {
-        let found = self.read(name, at..at + TEXT.len() as u64, BytesMut::new()).await?;
-        if found == TEXT { Ok(()) } else { Err(self.store.error("read", name, &Cause::Corrupted)) }
+        let contents = self.read(name, at..at + TEXT.len() as u64, BytesMut::new()).await?;
+        if contents == TEXT { Ok(()) } else { Err(self.store.error("read", name, &Cause::Corrupted)) }
     }
 }

@@ -16,7 +16,7 @@ use ottla_config::{StoreConfig, StoreLocation};
 
 pub(crate) use self::checks::is_url_and_header_safe;
 use self::{
-    checks::{check_azure, check_s3, check_word, is_http},
+    checks::{check_azure, check_header_safe, check_s3, is_http},
     credentials::checked,
 };
 use crate::{
@@ -43,10 +43,10 @@ pub(crate) fn secrets(options: &Options) -> Vec<String> {
 pub(crate) fn open(config: &StoreConfig, timeout: Duration) -> Result<Client, Cause> {
     let options = config.options.as_slice();
     let cloud = Cloud { timeout, options };
-    match &config.place {
+    match &config.location {
         StoreLocation::Directory(root) => {
-            options.first().map_or(Ok(()), |(name, _)| Err(unknown(name)))?;
-            Ok(Client { objects: directory::open(root)?, parts: None })
+            options.first().map_or(Ok(()), |(name, _)| Err(unknown_option(name)))?;
+            Ok(Client { objects: directory::open(root)?, multipart: None })
         }
         StoreLocation::S3 { bucket } => cloud.s3(bucket),
         StoreLocation::Google { bucket } => cloud.google(bucket),
@@ -54,7 +54,7 @@ pub(crate) fn open(config: &StoreConfig, timeout: Duration) -> Result<Client, Ca
     }
 }
 
-fn unknown(name: &str) -> Cause {
+fn unknown_option(name: &str) -> Cause {
     Cause::Settings(format!("this kind of store has no option `{name}`"))
 }
 
@@ -82,14 +82,14 @@ impl Cloud<'_> {
         for (name, value) in self.options {
             let plain = ["aws_", "azure_", "google_"].iter().find_map(|cloud| name.strip_prefix(cloud));
             if plain.unwrap_or(name).parse().is_ok_and(|key: ClientConfigKey| !SUPPORTED.contains(&key)) {
-                return Err(unknown(name));
+                return Err(unknown_option(name));
             }
-            keys.push((name.parse().map_err(|_| unknown(name))?, value.clone()));
+            keys.push((name.parse().map_err(|_| unknown_option(name))?, value.clone()));
         }
         Ok(keys)
     }
 
-    fn built<S>(&self, store: object_store::Result<S>) -> Result<S, Cause> {
+    fn map_build_error<S>(&self, store: object_store::Result<S>) -> Result<S, Cause> {
         store.map_err(|error| Cause::Settings(describe(&error, &secrets(self.options))))
     }
 
@@ -122,8 +122,8 @@ impl Cloud<'_> {
         builder = builder.with_http_connector(self.connector());
         // Only a built store reveals which credential provider the library has chosen, so build it once to
         // get the provider, and again with that provider wrapped in our check.
-        let provider = checked(self.built(builder.clone().build())?.credentials());
-        self.built(builder.with_credentials(provider).build()).map(Client::of_cloud)
+        let provider = checked(self.map_build_error(builder.clone().build())?.credentials());
+        self.map_build_error(builder.with_credentials(provider).build()).map(Client::of_cloud)
     }
 
     fn google(&self, bucket: &str) -> Result<Client, Cause> {
@@ -133,15 +133,15 @@ impl Cloud<'_> {
             builder = builder.with_config(key, value);
         }
         for key in [Key::BearerToken, Key::Client(ClientConfigKey::DefaultContentType)] {
-            check_word(key.as_ref(), builder.get_config_value(&key))?;
+            check_header_safe(key.as_ref(), builder.get_config_value(&key))?;
         }
         if is_http("base_url", builder.get_config_value(&Key::BaseUrl))? {
             builder = builder.with_config(Key::Client(ClientConfigKey::AllowHttp), "true");
         }
         builder =
             builder.with_bucket_name(bucket).with_retry(self.retry()).with_http_connector(self.connector());
-        let provider = checked(self.built(builder.clone().build())?.credentials());
-        self.built(builder.with_credentials(provider).build()).map(Client::of_cloud)
+        let provider = checked(self.map_build_error(builder.clone().build())?.credentials());
+        self.map_build_error(builder.with_credentials(provider).build()).map(Client::of_cloud)
     }
 
     fn azure(&self, container: &str) -> Result<Client, Cause> {
@@ -154,11 +154,11 @@ impl Cloud<'_> {
             builder = builder.with_allow_http(true);
         }
         builder = builder.with_container_name(container).with_retry(self.retry());
-        let first = self.built(builder.clone().with_http_connector(self.connector()).build())?;
+        let first = self.map_build_error(builder.clone().with_http_connector(self.connector()).build())?;
         let provider = checked(first.credentials());
         let account = builder.get_config_value(&AzureConfigKey::AccountName);
         let connector = Connector { azure: account.zip(Some(Arc::clone(&provider))), ..self.connector() };
-        self.built(builder.with_http_connector(connector).with_credentials(provider).build())
+        self.map_build_error(builder.with_http_connector(connector).with_credentials(provider).build())
             .map(Client::of_cloud)
     }
 }
@@ -188,8 +188,8 @@ fn with_shared_credentials(builder: AmazonS3Builder) -> AmazonS3Builder {
 
 /// Returns the keys of a profile in the text of a credentials file.
 fn credentials_of<'a>(text: &'a str, profile: &str) -> Vec<(S3Key, &'a str)> {
-    let head = format!("[{profile}]");
-    let lines = text.lines().map(str::trim).skip_while(|line| *line != head).skip(1);
+    let section_header = format!("[{profile}]");
+    let lines = text.lines().map(str::trim).skip_while(|line| *line != section_header).skip(1);
     let pairs = lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once('='));
     pairs
         .filter_map(|(name, value)| Some((S3Key::from_str(name.trim()).ok()?, value.trim())))

@@ -64,7 +64,7 @@ impl Store {
         let test_name = format!("{}ottla-checksum-test", config.prefix);
         let client =
             if is_valid_name(&test_name) { settings::open(config, timeout) } else { Err(Cause::InvalidName) };
-        let root = if let StoreLocation::Directory(root) = &config.place {
+        let root = if let StoreLocation::Directory(root) = &config.location {
             Some(root.as_path().into())
         } else {
             None

@@ -29,10 +29,10 @@ pub(crate) fn symptoms(text: &str) -> Vec<Symptom> {
     let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
     // Look only at the response, because the text before it includes the object's name, which may contain any
     // word.
-    let answer = text.split_once("status code: ").map_or("", |(_, answer)| answer);
+    let response = text.split_once("status code: ").map_or("", |(_, response)| response);
     // An XML response may repeat the name too, so only its error code counts. Any other response is searched
     // as a whole, because a missing bucket must not be mistaken for a missing object.
-    let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next()).unwrap_or(answer);
+    let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next()).unwrap_or(response);
     let has_code = |codes: &[&str]| codes.iter().any(|known| code.contains(known));
     let checks = [
         (Symptom::NoCertificates, has_any(&["No CA certificates"])),
@@ -43,8 +43,8 @@ pub(crate) fn symptoms(text: &str) -> Vec<Symptom> {
         ),
         (Symptom::InvalidRange, has_any(&["416 Range Not Satisfiable", "Requested range was invalid"])),
         (Symptom::WrongDigest, has_code(&["BadDigest", "Md5Mismatch"])),
-        (Symptom::ChecksumRefused, without_document(answer).to_lowercase().contains("checksum")),
-        (Symptom::AccessDenied, answer.starts_with("401") || answer.starts_with("403")),
+        (Symptom::ChecksumRefused, shorten_xml_response(response).to_lowercase().contains("checksum")),
+        (Symptom::AccessDenied, response.starts_with("401") || response.starts_with("403")),
         (Symptom::LocalDirectory, has_any(&["LocalFileSystem error"])),
     ];
     checks.into_iter().filter_map(|(symptom, is_shown)| is_shown.then_some(symptom)).collect()
@@ -52,7 +52,7 @@ pub(crate) fn symptoms(text: &str) -> Vec<Symptom> {
 
 /// Reduces an XML error response to its code and message, because the other elements can echo the request,
 /// including its token.
-pub(crate) fn without_document(text: &str) -> String {
+pub(crate) fn shorten_xml_response(text: &str) -> String {
     let Some((before, document)) = text.split_once('<') else { return text.to_owned() };
     let element = |tag: &str| document.split_once(tag).and_then(|(_, rest)| rest.split('<').next());
     let parts: Vec<&str> = [element("<Code>"), element("<Message>")].into_iter().flatten().collect();

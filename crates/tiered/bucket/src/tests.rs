@@ -8,9 +8,9 @@ use tempfile::TempDir;
 use super::*;
 use crate::upload::DIRECTORY_PART_BYTES;
 
-fn config(place: StoreLocation, options: &[(&str, &str)]) -> StoreConfig {
+fn config(location: StoreLocation, options: &[(&str, &str)]) -> StoreConfig {
     let options = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    StoreConfig { place, prefix: "cluster/".to_owned(), options, request_timeout_ms: 600_000 }
+    StoreConfig { location, prefix: "cluster/".to_owned(), options, request_timeout_ms: 600_000 }
 }
 
 /// Returns a bucket in an empty directory.

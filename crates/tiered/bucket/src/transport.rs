@@ -32,7 +32,7 @@ pub(crate) const LARGE_BYTES: usize = 1 << 20;
 
 /// Maximum size in bytes of a token or role name from AWS's instance metadata service. A longer one is
 /// rejected.
-const MAX_WORD_BYTES: usize = 16 << 10;
+const MAX_METADATA_RESPONSE_BYTES: usize = 16 << 10;
 
 tokio::task_local! {
     /// The write that the current task is performing. It is a task-local because the library offers no way to
@@ -102,8 +102,8 @@ impl HttpService for Transport {
         let response = progress::exchange(&self.client, request, bytes, self.connector.timeout).await?;
         *write.status.lock() = Some(response.status());
         // The instance metadata service returns a token or a role name at these paths.
-        let gives_word = ["/latest/api/token", "/latest/meta-data/iam/security-credentials/"];
-        if response.status().is_success() && gives_word.iter().any(|end| head.uri.path().ends_with(end)) {
+        let token_paths = ["/latest/api/token", "/latest/meta-data/iam/security-credentials/"];
+        if response.status().is_success() && token_paths.iter().any(|end| head.uri.path().ends_with(end)) {
             return validate_metadata_response(response).await;
         }
         Ok(response)
@@ -127,10 +127,11 @@ impl Transport {
 /// request and would panic on an invalid character.
 async fn validate_metadata_response(response: HttpResponse) -> Result<HttpResponse, HttpError> {
     let (head, body) = response.into_parts();
-    let bytes = Limited::new(body, MAX_WORD_BYTES).collect().await.map_err(non_retriable)?.to_bytes();
-    let word = bytes.trim_ascii();
-    if !str::from_utf8(word).is_ok_and(is_url_and_header_safe) {
+    let bytes =
+        Limited::new(body, MAX_METADATA_RESPONSE_BYTES).collect().await.map_err(non_retriable)?.to_bytes();
+    let value = bytes.trim_ascii();
+    if !str::from_utf8(value).is_ok_and(is_url_and_header_safe) {
         return Err(non_retriable("the instance's token or role has an invalid character"));
     }
-    Ok(HttpResponse::from_parts(head, Bytes::copy_from_slice(word).into()))
+    Ok(HttpResponse::from_parts(head, Bytes::copy_from_slice(value).into()))
 }

@@ -42,7 +42,7 @@ pub struct Upload {
     /// Number of bytes in all parts.
     size: u64,
     /// Exists from the first full part until the object is complete. The lock only makes the upload `Sync`.
-    begun: Mutex<Option<OpenUpload>>,
+    open_upload: Mutex<Option<OpenUpload>>,
     in_flight: JoinSet<Result<(usize, String), BucketError>>,
     /// The ids of the stored parts by their numbers.
     stored: BTreeMap<usize, String>,
@@ -90,7 +90,7 @@ impl Upload {
             buffers,
             part: None,
             size: 0,
-            begun: Mutex::new(None),
+            open_upload: Mutex::new(None),
             in_flight: JoinSet::new(),
             stored: BTreeMap::new(),
             checksums: Vec::new(),
@@ -132,18 +132,18 @@ impl Upload {
             let store = Arc::clone(&self.store);
             let name = Arc::clone(&self.name);
             // An object that has not filled a part is written with a single request.
-            if self.begun.get_mut().is_none() {
+            if self.open_upload.get_mut().is_none() {
                 let (part, _memory) = self.part.take().unzip();
                 let bytes = part.map(|part| self.buffers.lend(part)).unwrap_or_default();
                 store.change("write", &name, store.write(&name, WriteTarget::Object, bytes)).await?;
             }
             self.send_part().await?;
             self.wait_for_parts(0).await?;
-            if let Some(begun) = self.begun.get_mut() {
+            if let Some(open_upload) = self.open_upload.get_mut() {
                 let parts = std::mem::take(&mut self.stored).into_values().collect();
-                store.request("write", &name, begun.complete(&store, &name, parts)).await?;
+                store.request("write", &name, open_upload.complete(&store, &name, parts)).await?;
             }
-            self.begun.get_mut().take();
+            self.open_upload.get_mut().take();
             store.request("check", &name, self.verify()).await
         })
     }
@@ -174,29 +174,30 @@ impl Upload {
         let Some((part, memory)) = self.part.take() else { return Ok(()) };
         let store = Arc::clone(&self.store);
         let name = Arc::clone(&self.name);
-        let known = self.begun.get_mut().take();
-        let begun = match known {
-            Some(begun) => begun,
+        let existing = self.open_upload.get_mut().take();
+        let open_upload = match existing {
+            Some(open_upload) => open_upload,
             None => store.change("write", &name, OpenUpload::new(&store, &name)).await?,
         };
         let number = self.stored.len() + self.in_flight.len();
         let bytes = self.buffers.lend(part);
-        let sent: BoxFuture<'static, Result<String, Cause>> = match self.begun.get_mut().insert(begun) {
-            OpenUpload::File(file) => {
-                Box::pin(file.put_part(bytes.into()).map_ok(|()| String::new()).err_into())
-            }
-            OpenUpload::Cloud { upload, verification } => {
-                if *verification == Verification::ReadBack {
-                    self.checksums.push(crc32c::crc32c(&bytes));
+        let sent: BoxFuture<'static, Result<String, Cause>> =
+            match self.open_upload.get_mut().insert(open_upload) {
+                OpenUpload::File(file) => {
+                    Box::pin(file.put_part(bytes.into()).map_ok(|()| String::new()).err_into())
                 }
-                let upload = upload.clone();
-                let store = Arc::clone(&store);
-                let name = Arc::clone(&name);
-                Box::pin(async move {
-                    store.write(&name, WriteTarget::Part { upload: &upload, number }, bytes).await
-                })
-            }
-        };
+                OpenUpload::Cloud { upload, verification } => {
+                    if *verification == Verification::ReadBack {
+                        self.checksums.push(crc32c::crc32c(&bytes));
+                    }
+                    let upload = upload.clone();
+                    let store = Arc::clone(&store);
+                    let name = Arc::clone(&name);
+                    Box::pin(async move {
+                        store.write(&name, WriteTarget::Part { upload: &upload, number }, bytes).await
+                    })
+                }
+            };
         self.in_flight.spawn(async move {
             let id = store.request("write", &name, sent).await?;
             drop(memory);
@@ -227,14 +228,14 @@ impl Drop for Upload {
         let store = Arc::clone(&self.store);
         let name = Arc::clone(&self.name);
         let buffers = Arc::clone(&self.buffers);
-        let begun = self.begun.get_mut().take();
+        let open_upload = self.open_upload.get_mut().take();
         let mut in_flight = std::mem::take(&mut self.in_flight);
         spawn_job_on(&runtime, async move {
             // A part that arrives after the abort would stay in the store.
             in_flight.shutdown().await;
             // If the abort fails, only the bucket's lifecycle rule will remove the parts.
-            if let Some(begun) = begun {
-                drop(store.with_timeout(begun.abort(&store, &name)).await);
+            if let Some(open_upload) = open_upload {
+                drop(store.with_timeout(open_upload.abort(&store, &name)).await);
             }
             tokio::time::sleep(KEPT_TIME).await;
             drop(buffers);

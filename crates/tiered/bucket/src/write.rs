@@ -68,39 +68,42 @@ impl Store {
     /// Returns how objects that are written with a single request are verified. The first call tests the
     /// store.
     pub(crate) async fn verification_of_objects(&self) -> Result<Verification, Cause> {
-        let learn = || async {
-            let found = self.test(WriteTarget::Object).await?;
+        let detect = || async {
+            let verification = self.detect_verification(WriteTarget::Object).await?;
             // Ignore errors, because writes should work even if the bucket refuses deletions.
             drop(self.client.delete(&self.test_name).await);
-            info!("Small uploads to {} are verified by {found}", self.url);
-            Ok(found)
+            info!("Small uploads to {} are verified by {verification}", self.url);
+            Ok(verification)
         };
-        self.object_verification.get_or_try_init(learn).await.copied()
+        self.object_verification.get_or_try_init(detect).await.copied()
     }
 
     /// Returns how parts are verified. The first call tests the store.
     pub(crate) async fn verification_of_parts(&self) -> Result<Verification, Cause> {
-        let learn = || async {
+        let detect = || async {
             let upload = self.client.begin(&self.test_name).await?;
-            let found = self.test(WriteTarget::Part { upload: &upload, number: 0 }).await;
+            let verification =
+                self.detect_verification(WriteTarget::Part { upload: &upload, number: 0 }).await;
             drop(self.client.abort(&self.test_name, &upload).await);
-            found.inspect(|found| info!("Multipart uploads to {} are verified by {found}", self.url))
+            verification.inspect(|verification| {
+                info!("Multipart uploads to {} are verified by {verification}", self.url)
+            })
         };
-        self.part_verification.get_or_try_init(learn).await.copied()
+        self.part_verification.get_or_try_init(detect).await.copied()
     }
 
     /// Finds the first checksum with which the store rejects corrupt bytes and accepts intact ones.
-    async fn test(&self, target: WriteTarget<'_>) -> Result<Verification, Cause> {
+    async fn detect_verification(&self, target: WriteTarget<'_>) -> Result<Verification, Cause> {
         let bytes = Bytes::from_static(TEST_TEXT);
         for verification in [Verification::Checksum, Verification::Md5] {
             let corrupt = WriteContext { is_corrupt: true, ..prepare(&bytes, verification).await? };
-            let refusal = match self.send(&self.test_name, target, &bytes, corrupt).await {
+            let rejection_status = match self.send(&self.test_name, target, &bytes, corrupt).await {
                 (Ok(_), _) => continue,
                 (Err(cause), status) if is_outage(status) => return Err(cause),
                 (Err(_), status) => status,
             };
             match self.send(&self.test_name, target, &bytes, prepare(&bytes, verification).await?).await {
-                (Ok(_), _) if refusal == Some(StatusCode::BAD_REQUEST) => return Ok(verification),
+                (Ok(_), _) if rejection_status == Some(StatusCode::BAD_REQUEST) => return Ok(verification),
                 // The first checksum is sent with every write, so a store that rejects it is unusable. MD5 is
                 // optional, so in that case we can fall back to reading back.
                 (Err(cause), status) if is_outage(status) || verification == Verification::Checksum => {
@@ -119,17 +122,17 @@ impl Store {
         name: &str,
         target: WriteTarget<'_>,
         bytes: &Bytes,
-        write: WriteContext,
+        context: WriteContext,
     ) -> (Result<String, Cause>, Option<StatusCode>) {
-        let pass = if bytes.len() < LARGE_BYTES { None } else { Some(self.large_writes.acquire(1).await) };
-        let write = Arc::new(write);
-        let result = WRITE.scope(Arc::clone(&write), self.client.write(name, target, bytes.clone())).await;
-        match (&pass, &result) {
+        let permit = if bytes.len() < LARGE_BYTES { None } else { Some(self.large_writes.acquire(1).await) };
+        let context = Arc::new(context);
+        let result = WRITE.scope(Arc::clone(&context), self.client.write(name, target, bytes.clone())).await;
+        match (&permit, &result) {
             (Some(_), Ok(_)) => self.large_writes.record_success(),
             (Some(_), Err(Cause::Timeout(_))) => self.large_writes.halve_limit(),
             _ => {}
         }
-        let status = *write.status.lock();
+        let status = *context.status.lock();
         (result, status)
     }
 
@@ -163,8 +166,8 @@ impl Store {
             let Err(cause) = &result else { return result };
             let is_corrupt = status == Some(StatusCode::BAD_REQUEST) || matches!(cause, Cause::Corrupted);
             let is_costly = is_part || bytes.len() >= LARGE_BYTES;
-            let may_pass = is_outage(status) || status.is_some_and(|status| status.is_server_error());
-            if attempts == MAX_ATTEMPTS || !(is_corrupt || is_costly && may_pass) {
+            let is_transient = is_outage(status) || status.is_some_and(|status| status.is_server_error());
+            if attempts == MAX_ATTEMPTS || !(is_corrupt || is_costly && is_transient) {
                 return result;
             }
             if attempts == 1 {

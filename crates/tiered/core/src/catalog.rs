@@ -135,12 +135,14 @@ impl PartitionSegments {
 
     /// Moves a segment to a later state. Ignores an unknown segment, and a state that it has already reached.
     fn change(&mut self, SegmentStateChange { id, state, custom, broker, .. }: SegmentStateChange) {
-        let Some((known, entry)) = self.locate(id).filter(|(known, _)| *known < state) else { return };
+        let Some((old_state, entry)) = self.locate(id).filter(|(old_state, _)| *old_state < state) else {
+            return;
+        };
         let key = entry.key();
-        let Some(mut entry) = self.lists[known as usize].remove(key) else { return };
+        let Some(mut entry) = self.lists[old_state as usize].remove(key) else { return };
         // A retirement has no broker. It does not advance `deleted_end`, because the log start has not passed
         // its segment.
-        if known == CopyFinished && broker != NO_BROKER && entry.offsets.end >= self.deleted_end {
+        if old_state == CopyFinished && broker != NO_BROKER && entry.offsets.end >= self.deleted_end {
             self.deleted_end = entry.offsets.end;
             self.deleted_added_at = entry.added_at;
         }

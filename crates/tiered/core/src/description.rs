@@ -85,17 +85,17 @@ impl TopicDescription {
     /// If the object is corrupt or describes another topic.
     pub fn decode(id: TopicId, object: &[u8]) -> Result<Self, FormatError> {
         let topic = verified(object)?;
-        let found: Self =
+        let description: Self =
             serde_json::from_str(topic).map_err(|error| FormatError(format!("it is malformed: {error}")))?;
-        require(found.id == id && id != found.incarnation, "it describes another topic")?;
-        let name = found.name.as_str();
+        require(description.id == id && id != description.incarnation, "it describes another topic")?;
+        let name = description.name.as_str();
         let is_reserved = is_internal_topic(name) || name == METADATA_TOPIC || name == REMOTE_METADATA_TOPIC;
         require(is_topic_name(name) && !is_reserved, "the name of its topic is invalid")?;
-        let is_id = !found.cluster_id.is_empty() && !found.cluster_id.contains(char::is_control);
+        let is_id = !description.cluster_id.is_empty() && !description.cluster_id.contains(char::is_control);
         require(is_id, "its cluster id is invalid")?;
-        let replicas = i64::from(found.partitions) * i64::from(found.replicas);
-        require(found.partitions > 0 && (1..=MAX_REPLICAS).contains(&replicas), "its size is invalid")?;
-        Ok(found)
+        let replicas = i64::from(description.partitions) * i64::from(description.replicas);
+        require(description.partitions > 0 && (1..=MAX_REPLICAS).contains(&replicas), "its size is invalid")?;
+        Ok(description)
     }
 
     /// True if the two are equal apart from the leader epoch and the metadata offset, which only tell when

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 /// The format version of claims, heartbeats and descriptions.
 const JSON_FORMAT: u32 = 1;
 
-/// Checks that this release knows the format `found` of the object `name`.
-pub(crate) fn check(name: &str, found: u32, known: u32) -> Result<(), String> {
-    if found <= known {
+/// Checks that this release knows the format `version` of the object `name`.
+pub(crate) fn check(name: &str, version: u32, max_version: u32) -> Result<(), String> {
+    if version <= max_version {
         return Ok(());
     }
     Err(format!(
-        "{name} has format {found}, but this version of Ottla reads formats up to {known}. Use the newer \
+        "{name} has format {version}, but this version of Ottla reads formats up to {max_version}. Use the newer \
          version that has written it"
     ))
 }
@@ -50,8 +50,8 @@ pub fn check_json(name: &str, json: &[u8]) -> Result<(), String> {
         format: u32,
         format_copy: u32,
     }
-    let found = serde_json::from_slice::<Number>(json).map(|it| it.format.min(it.format_copy));
-    found.map_or(Ok(()), |found| check(name, found, JSON_FORMAT))
+    let version = serde_json::from_slice::<Number>(json).map(|it| it.format.min(it.format_copy));
+    version.map_or(Ok(()), |version| check(name, version, JSON_FORMAT))
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub(crate) struct IndexSizes {
     pub(crate) epochs: u32,
     pub(crate) aborted: u32,
     /// `None` if the object was written by Aiven's plug-in.
-    pub(crate) seal: Option<IndexChecksums>,
+    pub(crate) checksums: Option<IndexChecksums>,
 }
 
 /// The checksums that Ottla adds to the object. These fields are stored in the manifest.
@@ -59,7 +59,11 @@ impl IndexSizes {
 
     /// Returns the size of the object in bytes.
     pub(crate) fn total(&self) -> u64 {
-        self.sizes().into_iter().chain(self.seal.map(|seal| seal.digests_size)).map(u64::from).sum()
+        self.sizes()
+            .into_iter()
+            .chain(self.checksums.map(|checksums| checksums.digests_size))
+            .map(u64::from)
+            .sum()
     }
 }
 
@@ -100,7 +104,8 @@ impl Indexes {
             object.len() as u64 == layout.total(),
             "the size of the indexes does not match the manifest",
         )?;
-        let is_intact = layout.seal.is_none_or(|seal| seal.indexes_crc32c == crc32c::crc32c(object));
+        let is_intact =
+            layout.checksums.is_none_or(|checksums| checksums.indexes_crc32c == crc32c::crc32c(object));
         require(is_intact, "the checksum of the indexes is wrong")?;
         let mut rest = object;
         let [offsets, times, producers, epochs, aborted] = layout.sizes().map(|size| {
@@ -109,7 +114,7 @@ impl Indexes {
             part
         });
         let entries = formats::read_offsets(offsets, segment)?;
-        let digests = layout.seal.map(|_| formats::read_digests(rest, entries.len())).transpose()?;
+        let digests = layout.checksums.map(|_| formats::read_digests(rest, entries.len())).transpose()?;
         let chunks = Chunks::new(segment, &entries, digests.as_deref(), chunk_bytes);
         let times = formats::read_times(times, segment)?;
         let time_of = |indexed: Offset| {
@@ -122,7 +127,7 @@ impl Indexes {
             aborted: formats::read_aborted(aborted, segment)?,
             epochs: formats::read_epochs(epochs)?,
             producers: formats::read_producers(producers)?,
-            are_open_aborted: layout.seal.is_some(),
+            are_open_aborted: layout.checksums.is_some(),
         })
     }
 

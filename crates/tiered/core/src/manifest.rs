@@ -52,7 +52,7 @@ impl Manifest {
             segment_indexes: SegmentIndexes::of(&indexes.layout),
             compression: false,
             encryption: None,
-            remote_log_segment_metadata: Some(Metadata::of(segment, indexes.layout.seal, generation)),
+            remote_log_segment_metadata: Some(Metadata::of(segment, indexes.layout.checksums, generation)),
         };
         serde_json::to_vec(&document).expect("all keys are texts or numbers").into()
     }

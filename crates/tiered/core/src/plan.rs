@@ -86,13 +86,15 @@ impl PartitionSegments {
         let mut segments = Vec::new();
         let mut end = log_start;
         let copied_end = self.copied_end(log.lineage);
-        let most_bytes = self.bytes(SegmentState::CopyFinished) + log.bytes_from(copied_end);
+        let max_bytes = self.bytes(SegmentState::CopyFinished) + log.bytes_from(copied_end);
         // This is an upper bound on the excess, because overlapping segments are counted twice.
-        let mut excess = u64::try_from(limits.bytes).ok().and_then(|limit| most_bytes.checked_sub(limit));
-        for link in self.links(log.lineage, log_start).take_while(|link| link.offsets.start < copied_end) {
-            let entry = link.entry;
-            let base = if segments.is_empty() { entry.offsets.start } else { link.offsets.start };
-            end = link.offsets.end.min(copied_end);
+        let mut excess = u64::try_from(limits.bytes).ok().and_then(|limit| max_bytes.checked_sub(limit));
+        for range in
+            self.entry_ranges(log.lineage, log_start).take_while(|range| range.offsets.start < copied_end)
+        {
+            let entry = range.entry;
+            let base = if segments.is_empty() { entry.offsets.start } else { range.offsets.start };
+            end = range.offsets.end.min(copied_end);
             let size = share_of(entry.size.into(), &entry.offsets, base..end);
             if segments.is_empty() {
                 excess = excess.filter(|excess| *excess >= size);
@@ -111,8 +113,8 @@ impl PartitionSegments {
         // size limit.
         segments.push(RetentionSegment { base: end, size, newest: Millis(i64::MAX) });
         let high_watermark = end.min(log.last_stable_offset);
-        let whole = RetentionLog { segments: &segments, log_start, log_end, high_watermark };
-        whole.expired(limits, now).map_or(log_start, |expired| expired.log_start)
+        let retention_log = RetentionLog { segments: &segments, log_start, log_end, high_watermark };
+        retention_log.expired(limits, now).map_or(log_start, |expired| expired.log_start)
     }
 
     /// Returns the log start offset after skipping the segments that an earlier leader has deleted, since
@@ -121,11 +123,11 @@ impl PartitionSegments {
         let limit = self.deleted_end().min(log.local_start);
         let mut start = log.log_start;
         let mut end = log.log_start;
-        for found in self.links(log, start).take_while(|found| found.offsets.start < limit) {
-            if found.offsets.start > end {
-                start = found.offsets.start;
+        for range in self.entry_ranges(log, start).take_while(|range| range.offsets.start < limit) {
+            if range.offsets.start > end {
+                start = range.offsets.start;
             }
-            end = found.offsets.end;
+            end = range.offsets.end;
         }
         if end < limit { limit } else { start }
     }
@@ -146,9 +148,9 @@ impl PartitionSegments {
         let is_replaced = |segment: &RemoteSegment| {
             let mut end = segment.offsets.start.max(log.log_start);
             while end < segment.offsets.end
-                && let Some(found) = self.find(log, end)
+                && let Some(range) = self.find(log, end)
             {
-                end = found.offsets.end;
+                end = range.offsets.end;
             }
             let is_same = segment.offsets.end <= log.log_start.max(segment.shared_end(log));
             is_same && end >= segment.offsets.end
@@ -158,9 +160,9 @@ impl PartitionSegments {
         let failed = failed.map(|segment| (segment, SegmentState::CopyStarted));
         // Leave segments with later epochs alone, because a later leader may have different records at the
         // same offsets.
-        let is_known =
+        let has_no_later_epoch =
             |segment: &RemoteSegment| segment.epochs.iter().all(|(epoch, _)| *epoch <= leader_epoch);
-        expired.chain(failed).filter(|(segment, _)| is_known(segment)).collect()
+        expired.chain(failed).filter(|(segment, _)| has_no_later_epoch(segment)).collect()
     }
 
     /// True if an [`obsolete`](Self::obsolete) segment has unexpired records and its deletion has not begun.

@@ -163,14 +163,17 @@ fn read_added(record: RemoteLogSegmentMetadataRecord) -> Result<RemoteSegment, F
     let is_started = record.remote_log_segment_state == SegmentState::CopyStarted as i8;
     require(is_started, "the record adds a segment in another state than COPY_SEGMENT_STARTED")?;
     let id = &record.remote_log_segment_id;
-    let place = &id.topic_id_partition;
+    let topic_partition = &id.topic_id_partition;
     let mut epochs: Vec<_> =
         record.segment_leader_epochs.iter().map(|entry| (entry.leader_epoch, entry.offset)).collect();
     epochs.sort_unstable();
     let segment = RemoteSegment {
         id: SegmentId(id.id),
-        topic: Arc::from(place.name.as_str()),
-        partition: TopicPartitionId { topic: TopicId(place.id), partition: place.partition },
+        topic: Arc::from(topic_partition.name.as_str()),
+        partition: TopicPartitionId {
+            topic: TopicId(topic_partition.id),
+            partition: topic_partition.partition,
+        },
         // Kafka's end offset is the last one of the segment.
         offsets: record.start_offset..record.end_offset.wrapping_add(1),
         max_timestamp: record.max_timestamp_ms,
@@ -210,12 +213,15 @@ fn read_changed(record: RemoteLogSegmentMetadataUpdateRecord) -> Result<SegmentS
         }
     };
     let id = &record.remote_log_segment_id;
-    let place = &id.topic_id_partition;
-    check_partition(place.name.as_str(), place.partition)?;
+    let topic_partition = &id.topic_id_partition;
+    check_partition(topic_partition.name.as_str(), topic_partition.partition)?;
     Ok(SegmentStateChange {
         id: SegmentId(id.id),
-        topic: Arc::from(place.name.as_str()),
-        partition: TopicPartitionId { topic: TopicId(place.id), partition: place.partition },
+        topic: Arc::from(topic_partition.name.as_str()),
+        partition: TopicPartitionId {
+            topic: TopicId(topic_partition.id),
+            partition: topic_partition.partition,
+        },
         state,
         custom: record.custom_metadata,
         broker: record.broker_id,

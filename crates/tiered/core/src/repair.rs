@@ -18,7 +18,7 @@ use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 
 pub use self::{
-    pending_leader::{PartitionInventory, drop_late_copies, plan, resumed_head},
+    pending_leader::{PartitionInventory, drop_late_uploads, plan, resumed_prefix},
     schedule::{GapCheckKey, ScrubSchedule},
 };
 use crate::{
@@ -52,17 +52,17 @@ fn next_step<'a>(
     log: &Lineage,
     is_incomplete: bool,
     leader_epoch: LeaderEpoch,
-    whole: &'a [RemoteSegment],
+    intact: &'a [RemoteSegment],
 ) -> PendingLeaderStep<'a> {
-    let last = whole.iter().max_by_key(|segment| position(segment));
-    let used = last.map(position).max(log.epochs.latest()).map_or(-1, |(epoch, _)| epoch);
+    let last = intact.iter().max_by_key(|segment| position(segment));
+    let used_epoch = last.map(position).max(log.epochs.latest()).map_or(-1, |(epoch, _)| epoch);
     // An incomplete log can also be replaced if the remote segments end with the same record as the log.
-    let repairs = |last: &RemoteSegment| {
+    let can_replace_log = |last: &RemoteSegment| {
         is_incomplete && last.offsets.end == log.log_end && last.shared_end(log) == log.log_end
     };
     match last {
-        _ if used >= leader_epoch => PendingLeaderStep::SkipEpochs(used),
-        Some(last) if is_behind(log, last) || repairs(last) => PendingLeaderStep::ContinueAfter(last),
+        _ if used_epoch >= leader_epoch => PendingLeaderStep::SkipEpochs(used_epoch),
+        Some(last) if is_behind(log, last) || can_replace_log(last) => PendingLeaderStep::ContinueAfter(last),
         _ => PendingLeaderStep::Lead,
     }
 }
@@ -76,10 +76,10 @@ fn next_step<'a>(
 fn segment_before<'a>(
     log: &Lineage,
     lost_start: Offset,
-    whole: &'a [RemoteSegment],
+    intact: &'a [RemoteSegment],
 ) -> Option<&'a RemoteSegment> {
     let local_epoch = log.epochs.epoch_of(log.local_start)?;
-    let ranked = whole.iter().filter_map(|one| {
+    let ranked = intact.iter().filter_map(|one| {
         let end = one.offsets.end.min(log.local_start);
         let epoch = one.epoch_of(end - 1)?;
         // The segment must reach `lost_start`. Earlier offsets were uploaded, so if their objects are
@@ -144,7 +144,7 @@ impl PartitionSegments {
     pub fn undeleted_gap(&self, log: &Lineage) -> Option<Range<Offset>> {
         let from = self.deleted_end().max(log.log_start).min(log.local_start);
         let start = self.first_gap(log, from..log.local_start)?;
-        let next = self.chain(log, start).next().map_or(Offset::MAX, |found| found.offsets.start);
+        let next = self.chain(log, start).next().map_or(Offset::MAX, |range| range.offsets.start);
         Some(start..next.min(log.local_start))
     }
 
@@ -170,29 +170,29 @@ impl PartitionSegments {
         let mut records = Vec::new();
         // Adds the segment unless the catalog has it, and moves it through the `states` that it has not
         // reached.
-        let mut enter = |segment: &RemoteSegment, states: &[SegmentState]| {
-            let known = self.state(segment.id);
-            records.extend(known.is_none().then(|| SegmentRecord::Added(segment.clone())));
-            let later = states.iter().filter(|state| Some(**state) > known);
+        let mut add_records = |segment: &RemoteSegment, states: &[SegmentState]| {
+            let catalog_state = self.state(segment.id);
+            records.extend(catalog_state.is_none().then(|| SegmentRecord::Added(segment.clone())));
+            let later = states.iter().filter(|state| Some(**state) > catalog_state);
             records.extend(later.map(|state| SegmentRecord::change(segment, *state, broker, now)));
         };
-        let first_found = self.chain(log, log.log_start).next();
-        let mut first_live = first_found.map_or(log.local_start, |found| found.offsets.start);
+        let first_range = self.chain(log, log.log_start).next();
+        let mut first_live = first_range.map_or(log.local_start, |range| range.offsets.start);
         for segment in &scan.intact {
             if self.is_needed(log, segment) {
                 first_live = first_live.min(segment.offsets.start);
-                enter(segment, &[SegmentState::CopyFinished]);
+                add_records(segment, &[SegmentState::CopyFinished]);
             } else {
-                enter(segment, &[]);
+                add_records(segment, &[]);
             }
         }
         for segment in &scan.marked {
             // Deleting a finished segment advances the log start, so mark this one as finished only if no
             // live segment precedes it.
             if segment.offsets.start < first_live && self.is_needed(log, segment) {
-                enter(segment, &[SegmentState::CopyFinished, SegmentState::DeleteStarted]);
+                add_records(segment, &[SegmentState::CopyFinished, SegmentState::DeleteStarted]);
             } else {
-                enter(segment, &[SegmentState::DeleteStarted]);
+                add_records(segment, &[SegmentState::DeleteStarted]);
             }
         }
         records

@@ -57,7 +57,7 @@ pub struct DeletionMarkers(BTreeMap<SegmentId, Millis>);
 
 impl DeletionMarkers {
     /// Records the store's time of a segment's marker.
-    pub fn note(&mut self, id: SegmentId, at: Millis) {
+    pub fn record(&mut self, id: SegmentId, at: Millis) {
         self.0.insert(id, at);
     }
 
@@ -72,10 +72,10 @@ impl DeletionMarkers {
         if are_all_known && !self.0.values().any(|at| grace.is_over(*at)) {
             return Vec::new();
         }
-        let known = std::mem::take(&mut self.0);
+        let previous = std::mem::take(&mut self.0);
         let mut due = Vec::new();
         for segment in segments.deleting() {
-            let marked = known.get(&segment.id).copied();
+            let marked = previous.get(&segment.id).copied();
             self.0.extend(marked.map(|at| (segment.id, at)));
             if marked.is_none_or(|at| grace.is_over(at)) {
                 due.push(segment);
@@ -87,25 +87,25 @@ impl DeletionMarkers {
 
 impl PartitionSegments {
     /// Returns the offset, at most `wanted`, up to which a replica may delete local records because verified
-    /// remote segments hold them all. Also returns up to `most` segments before `wanted` that still have to
-    /// be verified.
+    /// remote segments hold them all. Also returns up to `max_segments` segments before `wanted` that still
+    /// have to be verified.
     pub fn verified_end(
         &self,
         log: &Lineage,
         wanted: Offset,
         is_verified: &dyn Fn(SegmentId) -> bool,
-        most: usize,
+        max_segments: usize,
     ) -> (Offset, Vec<Arc<RemoteSegment>>) {
         let mut end = log.local_start;
         let mut unverified = Vec::new();
         // Verify the same segments that reads will use.
-        for found in self.chain(log, end).take_while(|found| found.offsets.start < wanted) {
-            if !is_verified(found.segment.id) {
-                unverified.push(found.segment);
-            } else if found.offsets.start == end {
-                end = found.offsets.end;
+        for range in self.chain(log, end).take_while(|range| range.offsets.start < wanted) {
+            if !is_verified(range.segment.id) {
+                unverified.push(range.segment);
+            } else if range.offsets.start == end {
+                end = range.offsets.end;
             }
-            if unverified.len() == most {
+            if unverified.len() == max_segments {
                 break;
             }
         }

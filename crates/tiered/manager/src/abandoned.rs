@@ -30,15 +30,15 @@ pub(crate) async fn keep_intact_uploads(
     let log = replica.lineage();
     let planned = mem::take(obsolete).into_iter();
     let split = |all: &PartitionSegments| planned.partition(|segment| all.is_kept_if_intact(&log, segment));
-    let (doubtful, others): (Vec<_>, _) = shared.metadata.with(replica.id(), split).ok_or(NOT_READY)?;
+    let (to_verify, others): (Vec<_>, _) = shared.metadata.with(replica.id(), split).ok_or(NOT_READY)?;
     for segment in others {
-        shared.whole_copies.lock().remove(&segment.id);
+        shared.intact_uploads.lock().remove(&segment.id);
         obsolete.push(segment);
     }
-    for segment in doubtful {
+    for segment in to_verify {
         match verify(&shared.bucket, &segment).await {
             Ok(()) => {
-                shared.whole_copies.lock().insert(segment.id);
+                shared.intact_uploads.lock().insert(segment.id);
                 info!("The interrupted upload of {} is intact, so it stays until expiry", describe(&segment));
             }
             Err(VerifyError::Incomplete(_)) => obsolete.push(segment),

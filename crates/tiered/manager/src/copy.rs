@@ -35,7 +35,7 @@ const MAX_QUOTA_SLEEP_MS: i64 = 500;
 /// The reason with the remedy.
 pub(crate) fn roll(leadership: &Leadership, base: Offset) -> Result<(), String> {
     block_in_place(|| {
-        leadership.replica.roll_for_copy(leadership.epoch, base);
+        leadership.replica.roll_for_upload(leadership.epoch, base);
         let is_active = leadership.log()?.segments.last().is_some_and(|active| active.base == base);
         if is_active { Err(NO_DISK.to_owned()) } else { Ok(()) }
     })
@@ -107,7 +107,7 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
 /// Tests the object store with a small write if an earlier upload has failed.
 async fn probe_store(leadership: &Leadership) -> Result<(), String> {
     let shared = &leadership.shared;
-    let _turn = leadership.run(shared.probe.turn()).await?;
+    let _permit = leadership.run(shared.probe.acquire()).await?;
     // The probe continues even if the leadership ends, so that it deletes its object.
     shared.probe.run_if_needed(&shared.bucket, shared.replicas.node(), shared.stopped()).await
 }
@@ -128,7 +128,8 @@ fn prepare(
         return Ok(None);
     }
     let stored = log.segments.iter().find(|one| one.base == base).ok_or("the segment is deleted")?;
-    let source = replica.segment_copy(*epoch, base).ok_or("the segment is deleted, or waits for a repair")?;
+    let source =
+        replica.prepare_upload(*epoch, base).ok_or("the segment is deleted, or waits for a repair")?;
     let segment = RemoteSegment {
         id: shared.new_segment_id(),
         topic: Arc::clone(&replica.name().topic),

@@ -130,15 +130,16 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
     let Some(topic) = image.topic_by_id(id) else { return Ok(()) };
     let inputs = DescriptionInputs::of(shared, &image, topic);
     let now = shared.clock.ticks();
-    let is_current =
-        |(known, at): &(DescriptionInputs, Millis)| known.is_same(&inputs) && now.since(*at) < READ_BACK_MS;
+    let is_current = |(checked_inputs, at): &(DescriptionInputs, Millis)| {
+        checked_inputs.is_same(&inputs) && now.since(*at) < READ_BACK_MS
+    };
     if shared.descriptions.0.lock().get(&id).is_some_and(is_current) {
         return Ok(());
     }
-    let wanted = inputs.describe(shared, &image, topic).ok_or(crate::metadata::NOT_READY)?;
+    let current = inputs.describe(shared, &image, topic).ok_or(crate::metadata::NOT_READY)?;
     let stored = read(&shared.bucket, id).await.map_err(|error| error.to_string())?;
     let stored = stored.and_then(|stored| stored.inspect_err(|why| warn!("{why}. Rewriting it")).ok());
-    if stored.as_ref().is_none_or(|stored| inputs.is_first_leader && !stored.has_same_content(&wanted)) {
+    if stored.as_ref().is_none_or(|stored| inputs.is_first_leader && !stored.has_same_content(&current)) {
         shared.owner.confirm().await?;
         if stored.is_some() && !shared.replicas.has_session() {
             return Err("this broker has no session. Check its connection to the controllers".to_owned());
@@ -149,7 +150,7 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
             return Ok(());
         }
         let name = description::name(shared.bucket.prefix(), id);
-        shared.bucket.put(&name, wanted.encode()).await.map_err(|error| error.to_string())?;
+        shared.bucket.put(&name, current.encode()).await.map_err(|error| error.to_string())?;
     }
     shared.descriptions.0.lock().insert(id, (inputs, now));
     Ok(())
@@ -157,12 +158,12 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
 
 /// Updates the descriptions after changes of the metadata. Never returns.
 pub(crate) async fn run(shared: &JobContext) {
-    let trouble = WarnEachMinute::default();
+    let failure_warning = WarnEachMinute::default();
     let mut images = shared.image.watch();
     let mut failures = 0_u32;
     loop {
         if let Err(reason) = update_all(shared).await {
-            if trouble.warns(shared.clock.ticks()) {
+            if failure_warning.warns(shared.clock.ticks()) {
                 warn!(
                     "Cannot update a tiered topic's description in the bucket, so a restore or an undelete \
                      could use outdated settings: {reason}"
@@ -192,18 +193,18 @@ async fn update_all(shared: &JobContext) -> Result<(), String> {
     let image = shared.replicas.image();
     let mut due = Vec::new();
     {
-        let mut known = shared.descriptions.0.lock();
+        let mut checked = shared.descriptions.0.lock();
         // Forget a cached check when this broker gains or loses the role of first leader, because another
         // first leader may change the description.
-        known.retain(|id, (inputs, _)| {
+        checked.retain(|id, (inputs, _)| {
             image
                 .topic_by_id(*id)
                 .is_some_and(|topic| inputs.is_first_leader == is_first_leader(shared, topic))
         });
         for topic in image.topics.iter().filter(|topic| is_first_leader(shared, topic)) {
-            let switch = image.configs.topic_value(&topic.name, "remote.storage.enable");
-            if known.contains_key(&topic.id)
-                || switch.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+            let tiering_enabled = image.configs.topic_value(&topic.name, "remote.storage.enable");
+            if checked.contains_key(&topic.id)
+                || tiering_enabled.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
             {
                 due.push(topic.id);
             }

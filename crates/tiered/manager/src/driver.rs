@@ -49,9 +49,9 @@ type JobOutcome = (TopicPartitionId, JobKind, Result<(), String>);
 struct JobQueue {
     /// Partitions that are waiting for a free job slot, each at most once. First-in, first-out order keeps a
     /// busy partition from starving the others.
-    queue: VecDeque<TopicPartitionId>,
+    waiting: VecDeque<TopicPartitionId>,
     running: usize,
-    trouble: WarnEachMinute,
+    failure_warning: WarnEachMinute,
 }
 
 struct Driver {
@@ -61,9 +61,9 @@ struct Driver {
     /// The tiered replicas, and formerly tiered or removed ones that still have jobs.
     tracked: HashMap<TopicPartitionId, TrackedPartition>,
     /// Indexed by [`JobKind`].
-    lanes: [JobQueue; JobKind::ALL.len()],
+    queues: [JobQueue; JobKind::ALL.len()],
     jobs: JoinSet<JobOutcome>,
-    lagging: WarnEachMinute,
+    lag_warning: WarnEachMinute,
 }
 
 /// Runs until the broker stops. Keeps the reader alive until then.
@@ -73,9 +73,9 @@ pub(crate) async fn run(shared: Arc<JobContext>, reader: Arc<Reader>) {
         shared: Arc::clone(&shared),
         image: Arc::new(Image::new()),
         tracked: HashMap::new(),
-        lanes: Default::default(),
+        queues: Default::default(),
         jobs: JoinSet::new(),
-        lagging: WarnEachMinute::default(),
+        lag_warning: WarnEachMinute::default(),
     };
     let mut next_upkeep = Millis(0);
     loop {
@@ -106,23 +106,23 @@ impl Driver {
     /// Evaluates the partitions that are due, and starts jobs. Returns the time of the next pass.
     fn pass(&mut self, now: Millis) -> Millis {
         self.follow_image();
-        let Self { shared, tracked, lanes, .. } = self;
+        let Self { shared, tracked, queues, .. } = self;
         let mut next = now.plus(TICK_MS);
         let mut unready = 0;
-        TimeSlice::begin().for_each(tracked.iter_mut(), |(id, one)| {
-            let is_tiered = one.is_hosted && one.replica.tiering().is_some();
+        TimeSlice::begin().for_each(tracked.iter_mut(), |(id, partition)| {
+            let is_tiered = partition.is_hosted && partition.replica.tiering().is_some();
             let is_ready = is_tiered && shared.metadata.with(*id, |_| ()).is_some();
             unready += i64::from(is_tiered && !is_ready);
-            let leads = one.replica.view().is_leader && !shared.replicas.is_self_fenced();
+            let leads = partition.replica.view().is_leader && !shared.replicas.is_self_fenced();
             if !is_ready || !leads || shared.owner.is_restore_test() {
-                return one.clear_leader_state(shared);
+                return partition.clear_leader_state(shared);
             }
-            for kind in one.evaluate_if_due(shared, now) {
-                lanes[kind as usize].queue.push_back(*id);
+            for kind in partition.evaluate_if_due(shared, now) {
+                queues[kind as usize].waiting.push_back(*id);
             }
-            next = next.min(one.next_check);
+            next = next.min(partition.next_check);
         });
-        tracked.retain(|_, one| one.is_hosted || one.has_jobs());
+        tracked.retain(|_, partition| partition.is_hosted || partition.has_jobs());
         shared.counts.unready_partitions.set(unready);
         if unready > 0 {
             shared.metadata.want_topic();
@@ -141,18 +141,18 @@ impl Driver {
             return;
         }
         let has_new_configs = !Arc::ptr_eq(&image.configs, &self.image.configs);
-        self.tracked.values_mut().for_each(|one| one.is_hosted = false);
+        self.tracked.values_mut().for_each(|partition| partition.is_hosted = false);
         for topic in self.shared.replicas.traffic().0 {
             // All replicas of a topic have the same settings.
             for replica in topic.replicas().take_while(|replica| replica.tiering().is_some()) {
-                let one = self
+                let partition = self
                     .tracked
                     .entry(replica.id())
                     .or_insert_with(|| TrackedPartition::new(Arc::clone(replica)));
-                one.replica = Arc::clone(replica);
-                one.is_hosted = true;
+                partition.replica = Arc::clone(replica);
+                partition.is_hosted = true;
                 if has_new_configs {
-                    one.next_check = Millis(0);
+                    partition.next_check = Millis(0);
                 }
             }
         }
@@ -162,30 +162,30 @@ impl Driver {
 
     /// Starts queued jobs of one kind until `limit` of them are running.
     fn start_jobs(&mut self, kind: JobKind, limit: usize) {
-        let lane = &mut self.lanes[kind as usize];
-        while lane.running < limit.max(1)
-            && let Some(id) = lane.queue.pop_front()
+        let queue = &mut self.queues[kind as usize];
+        while queue.running < limit.max(1)
+            && let Some(id) = queue.waiting.pop_front()
         {
-            let Some(one) = self.tracked.get_mut(&id) else { continue };
-            let job = &mut one.jobs[kind as usize];
+            let Some(partition) = self.tracked.get_mut(&id) else { continue };
+            let job = &mut partition.jobs[kind as usize];
             let Stage::Queued(epoch, work) = job.stage else { continue };
             job.stage = Stage::Running;
-            lane.running += 1;
+            queue.running += 1;
             let shared = Arc::clone(&self.shared);
-            let replica = Arc::clone(&one.replica);
-            let leadership = Leadership { shared, replica, epoch, needs_copies: kind == JobKind::Copy };
+            let replica = Arc::clone(&partition.replica);
+            let leadership = Leadership { shared, replica, epoch, needs_uploads: kind == JobKind::Copy };
             self.jobs.spawn(async move { (id, kind, perform(&leadership, work).await) });
         }
     }
 
     /// Records the end of a job, with a backoff if it has failed, and makes its partition due for evaluation.
     fn finish(&mut self, (id, kind, result): JobOutcome) {
-        let lane = &mut self.lanes[kind as usize];
+        let queue = &mut self.queues[kind as usize];
         let now = self.shared.clock.ticks();
-        lane.running -= 1;
-        let Some(one) = self.tracked.get_mut(&id) else { return };
-        one.next_check = now;
-        let job = &mut one.jobs[kind as usize];
+        queue.running -= 1;
+        let Some(partition) = self.tracked.get_mut(&id) else { return };
+        partition.next_check = now;
+        let job = &mut partition.jobs[kind as usize];
         job.stage = Stage::Idle;
         let Err(reason) = result else {
             job.failures = 0;
@@ -193,14 +193,14 @@ impl Driver {
         };
         job.failures = job.failures.saturating_add(1);
         job.not_before = now.plus(self.shared.backoff_ms(job.failures));
-        let name = one.replica.name();
+        let name = partition.replica.name();
         let counts = self.shared.counts.of(&name.topic);
         match kind {
             JobKind::Copy => counts.copy_errors.add(1),
             JobKind::Expiry => counts.delete_errors.add(1),
             JobKind::Scrub => {}
         }
-        if lane.trouble.warns(now) {
+        if queue.failure_warning.warns(now) {
             warn!("{} has failed for {name}, and will be retried: {reason}", kind.name());
         }
     }
@@ -209,20 +209,23 @@ impl Driver {
     fn report(&mut self, now: Millis) {
         self.shared.counts.missing_segments.set(self.shared.scrubs.missing() as i64);
         for kind in JobKind::ALL {
-            let fails = self.tracked.values().any(|one| one.jobs[kind as usize].failures > 0);
-            if !fails && self.lanes[kind as usize].trouble.resolve() {
+            let fails = self.tracked.values().any(|partition| partition.jobs[kind as usize].failures > 0);
+            if !fails && self.queues[kind as usize].failure_warning.resolve() {
                 info!("{} works again", kind.name());
             }
         }
-        let behind = self.tracked.values().filter_map(|one| Some((now.since(one.behind_since?), one)));
+        let behind = self
+            .tracked
+            .values()
+            .filter_map(|partition| Some((now.since(partition.behind_since?), partition)));
         match behind.filter(|(ms, _)| *ms >= LAGGING_MS).max_by_key(|(ms, _)| *ms) {
-            Some((ms, one)) if self.lagging.warns(now) => warn!(
+            Some((ms, partition)) if self.lag_warning.warns(now) => warn!(
                 "Uploads of {} to the bucket have lagged for {} minutes, so its disk may fill up. {}",
-                one.replica.name(),
+                partition.replica.name(),
                 ms / 60_000,
-                lag_remedy(one.unstable_from())
+                lag_remedy(partition.unstable_from())
             ),
-            None if self.lagging.resolve() => info!("Uploads to the bucket are no longer lagging"),
+            None if self.lag_warning.resolve() => info!("Uploads to the bucket are no longer lagging"),
             _ => {}
         }
     }

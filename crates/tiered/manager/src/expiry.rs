@@ -31,8 +31,8 @@ pub(crate) fn decide<T>(
     rule: impl FnOnce(Sweep<'_>) -> T,
 ) -> T {
     let abandoned_before = shared.abandoned_before(shared.clock.earliest());
-    let is_whole = &|id| shared.whole_copies.lock().contains(&id);
-    rule(Sweep { segments, leader_epoch, abandoned_before, is_whole })
+    let is_intact = &|id| shared.intact_uploads.lock().contains(&id);
+    rule(Sweep { segments, leader_epoch, abandoned_before, is_intact })
 }
 
 /// Returns the new log start and the segments to delete, including those whose deletion has already started
@@ -103,17 +103,17 @@ pub(crate) async fn delete(
     is_wanted: &(dyn Fn() -> bool + Sync),
 ) -> Result<(), String> {
     start(shared, segments, is_wanted).await?;
-    let mut over = Vec::new();
+    let mut past_grace = Vec::new();
     for segment in segments {
         let grace = shared.grace();
         if shared.markers.lock().entry(segment.partition).or_default().allows_deletion(segment.id, grace) {
-            over.push(Arc::clone(segment));
+            past_grace.push(Arc::clone(segment));
         } else {
             let at = mark(shared, segment, why).await?;
-            shared.markers.lock().entry(segment.partition).or_default().note(segment.id, at);
+            shared.markers.lock().entry(segment.partition).or_default().record(segment.id, at);
         }
     }
-    finish(shared, &over, why).await
+    finish(shared, &past_grace, why).await
 }
 
 /// Writes the `DeleteStarted` records of segments. A failed write is retried while `is_wanted` returns true.
@@ -131,8 +131,8 @@ async fn mark(shared: &JobContext, segment: &RemoteSegment, why: &str) -> Result
     // Without usable names, no object will be deleted, so no grace period is needed.
     let Ok(names) = ObjectNames::for_deletion(bucket.prefix(), segment) else { return Ok(Millis(0)) };
     let marker = names.marker();
-    if let Some(found) = bucket.head(&marker).await.map_err(|error| error.to_string())? {
-        return Ok(found.modified);
+    if let Some(existing) = bucket.head(&marker).await.map_err(|error| error.to_string())? {
+        return Ok(existing.modified);
     }
     shared.owner.confirm_deletions().await?;
     bucket.put(&marker, Bytes::new()).await.map_err(|error| error.to_string())?;

@@ -27,22 +27,22 @@ pub fn of(config: &BrokerConfig) -> Values {
 pub fn weakened(lost: &[Values], config: &BrokerConfig) -> Vec<String> {
     let new = guards::of(config);
     let admitted = lines(config);
-    let mut found = BTreeSet::new();
+    let mut weaknesses = BTreeSet::new();
     for node in lost {
-        found.extend(guards::weakened(node, &new));
-        let Some(known) = node.get(KEY) else { continue };
-        let added = admitted.iter().filter(|line| !known.lines().any(|old| old == *line));
-        found.extend(added.map(|line| format!("the lost cluster did not have {line}")));
+        weaknesses.extend(guards::weakened(node, &new));
+        let Some(old_lines) = node.get(KEY) else { continue };
+        let added = admitted.iter().filter(|line| !old_lines.lines().any(|old| old == *line));
+        weaknesses.extend(added.map(|line| format!("the lost cluster did not have {line}")));
     }
-    found.into_iter().collect()
+    weaknesses.into_iter().collect()
 }
 
 /// Returns a line for each PLAIN user, and for the trust store of each listener that checks client
 /// certificates.
 fn lines(config: &BrokerConfig) -> BTreeSet<String> {
     let mechanisms = config.sasl.listeners.values().flat_map(|listener| &listener.mechanisms);
-    let plain = mechanisms.filter(|rules| rules.mechanism == SaslMechanism::Plain);
-    let users = plain.flat_map(|rules| rules.users.keys());
+    let plain = mechanisms.filter(|settings| settings.mechanism == SaslMechanism::Plain);
+    let users = plain.flat_map(|settings| settings.users.keys());
     let mut lines: BTreeSet<_> =
         users.map(|user| format!("the PLAIN user {}", user.escape_debug())).collect();
     for listener in &config.listeners.listeners {

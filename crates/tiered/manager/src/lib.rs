@@ -105,7 +105,7 @@ impl Tiering {
     ///
     /// # Errors
     /// If the settings of the store are invalid.
-    pub fn start(store: &StoreConfig, parts: TieringDependencies) -> Result<Arc<Self>, BucketError> {
+    pub fn start(store: &StoreConfig, dependencies: TieringDependencies) -> Result<Arc<Self>, BucketError> {
         let TieringDependencies {
             cluster_id,
             replicas,
@@ -116,7 +116,7 @@ impl Tiering {
             backups,
             clock,
             random,
-        } = parts;
+        } = dependencies;
         let bucket = Bucket::open(store)?;
         let bucket = Arc::new(if is_restore_test(&cluster_id) { bucket.read_only() } else { bucket });
         let owner = Arc::new(Owner::new(bucket.clone(), cluster_id, image.clone()));
@@ -153,7 +153,7 @@ impl Tiering {
             progress: Mutex::default(),
             scrubs: Default::default(),
             markers: Mutex::default(),
-            whole_copies: Mutex::default(),
+            intact_uploads: Mutex::default(),
             stop: watch::Sender::new(false),
         });
         let tasks = vec![
@@ -257,10 +257,10 @@ async fn run_as_owner(shared: Arc<JobContext>) {
         return shared.stopped().await;
     }
     let JobContext { owner, bucket, image, metadata, replicas, counts, clock, .. } = &*shared;
-    let parts = RoundContext { owner, bucket, image, metadata, replicas, counts, clock: &**clock };
+    let context = RoundContext { owner, bucket, image, metadata, replicas, counts, clock: &**clock };
     tokio::select! {
         () = shared.stopped() => {}
-        () = owner::run(&parts, shared.random()) => {}
+        () = owner::run(&context, shared.random()) => {}
         () = descriptions::run(&shared) => {}
         () = offload::run(&shared) => {}
     }

@@ -54,20 +54,20 @@ pub(crate) struct RemoteMetadataLog {
     peers: PeerOptions,
     producer: BatchWriter,
     clock: Arc<dyn Clock>,
-    followed: RwLock<Arc<TopicCatalogs>>,
+    catalogs: RwLock<Arc<TopicCatalogs>>,
     /// Signaled whenever a catalog changes.
     applied: watch::Sender<()>,
     /// Number of resets of the catalog.
     resets: AtomicU64,
     wants_topic: Notify,
-    skipped: WarnEachMinute,
+    skip_warning: WarnEachMinute,
 }
 
 /// One incarnation of the topic. It has no partitions while the topic is missing.
 #[derive(Debug, Default)]
 struct TopicCatalogs {
     topic: TopicId,
-    parts: Vec<RwLock<PartitionCatalog>>,
+    partitions: Vec<RwLock<PartitionCatalog>>,
 }
 
 /// One partition of the topic.
@@ -92,23 +92,23 @@ struct PartitionCatalog {
 
 impl TopicCatalogs {
     fn count(&self) -> i32 {
-        i32::try_from(self.parts.len()).unwrap_or(i32::MAX)
+        i32::try_from(self.partitions.len()).unwrap_or(i32::MAX)
     }
 
     /// Returns the index of the topic's partition that holds the records about `partition`.
     fn index_of(&self, partition: TopicPartitionId) -> Option<i32> {
-        (!self.parts.is_empty()).then(|| metadata_partition(partition, self.count()))
+        (!self.partitions.is_empty()).then(|| metadata_partition(partition, self.count()))
     }
 
-    fn part(&self, index: i32) -> &RwLock<PartitionCatalog> {
-        &self.parts[index as usize]
+    fn partition(&self, index: i32) -> &RwLock<PartitionCatalog> {
+        &self.partitions[index as usize]
     }
 }
 
 impl PartitionCatalog {
     /// Returns the position of the next read. After a snapshot was loaded, its last batch is read again to
     /// verify it.
-    fn wanted(&self) -> ReadPosition {
+    fn next_read(&self) -> ReadPosition {
         match self.last {
             Some(last) if self.is_unverified => ReadPosition { next: last.base, epoch: -1 },
             _ => self.position,
@@ -154,24 +154,28 @@ impl RemoteMetadataLog {
             listener,
             peers,
             clock,
-            followed: RwLock::default(),
+            catalogs: RwLock::default(),
             applied: watch::Sender::new(()),
             resets: AtomicU64::new(0),
             wants_topic: Notify::new(),
-            skipped: WarnEachMinute::default(),
+            skip_warning: WarnEachMinute::default(),
         }
     }
 
-    fn followed(&self) -> Arc<TopicCatalogs> {
-        Arc::clone(&self.followed.read())
+    fn catalogs(&self) -> Arc<TopicCatalogs> {
+        Arc::clone(&self.catalogs.read())
     }
 
     /// Calls `f` with the catalog that holds the records about `partition`. `None` until that catalog has
     /// been read to its end.
-    fn with_part<T>(&self, partition: TopicPartitionId, f: impl FnOnce(&PartitionCatalog) -> T) -> Option<T> {
-        let followed = self.followed();
-        let part = followed.part(followed.index_of(partition)?).read();
-        part.is_ready.then(|| f(&part))
+    fn with_catalog<T>(
+        &self,
+        partition: TopicPartitionId,
+        f: impl FnOnce(&PartitionCatalog) -> T,
+    ) -> Option<T> {
+        let catalogs = self.catalogs();
+        let state = catalogs.partition(catalogs.index_of(partition)?).read();
+        state.is_ready.then(|| f(&state))
     }
 
     /// Calls `f` with the remote segments of a partition. `None` while they are not known. `f` runs under a
@@ -181,30 +185,30 @@ impl RemoteMetadataLog {
         partition: TopicPartitionId,
         f: impl FnOnce(&PartitionSegments) -> T,
     ) -> Option<T> {
-        self.with_part(partition, |part| f(part.catalog.of(partition)))
+        self.with_catalog(partition, |state| f(state.catalog.of(partition)))
     }
 
     /// True if all partitions of the topic with this id were read to their ends.
     pub(crate) fn is_read(&self, topic: TopicId) -> bool {
-        let followed = self.followed();
-        followed.topic == topic && followed.parts.iter().all(|part| part.read().is_ready)
+        let catalogs = self.catalogs();
+        catalogs.topic == topic && catalogs.partitions.iter().all(|state| state.read().is_ready)
     }
 
     /// Returns the known partitions that have had remote segments.
     pub(crate) fn partitions(&self) -> Vec<TopicPartitionId> {
-        let followed = self.followed();
+        let catalogs = self.catalogs();
         let mut all = Vec::new();
-        for part in followed.parts.iter().map(RwLock::read).filter(|part| part.is_ready) {
-            all.extend(part.catalog.partitions().map(|(id, _)| id));
+        for state in catalogs.partitions.iter().map(RwLock::read).filter(|state| state.is_ready) {
+            all.extend(state.catalog.partitions().map(|(id, _)| id));
         }
         all
     }
 
     /// Forgets a partition of a deleted topic, if no segment is left.
     pub(crate) fn forget(&self, partition: TopicPartitionId) {
-        let followed = self.followed();
-        if let Some(index) = followed.index_of(partition) {
-            followed.part(index).write().catalog.forget(partition);
+        let catalogs = self.catalogs();
+        if let Some(index) = catalogs.index_of(partition) {
+            catalogs.partition(index).write().catalog.forget(partition);
         }
     }
 
@@ -224,31 +228,32 @@ impl RemoteMetadataLog {
         &self,
         partition: TopicPartitionId,
     ) -> Option<(TopicPartitionId, NodeId)> {
-        let followed = self.followed();
-        let home = TopicPartitionId { topic: followed.topic, partition: followed.index_of(partition)? };
-        let leader = self.replicas.image().partition_by_id(home.topic, home.partition)?.leader;
-        (leader != NO_LEADER).then_some((home, leader))
+        let catalogs = self.catalogs();
+        let metadata_id =
+            TopicPartitionId { topic: catalogs.topic, partition: catalogs.index_of(partition)? };
+        let leader = self.replicas.image().partition_by_id(metadata_id.topic, metadata_id.partition)?.leader;
+        (leader != NO_LEADER).then_some((metadata_id, leader))
     }
 
     /// True if the topic is known to have this record, or a later one about its segment.
     pub(crate) fn has(&self, record: &SegmentRecord) -> bool {
-        self.with_part(record.partition(), |part| part.has(record)) == Some(true)
+        self.with_catalog(record.partition(), |state| state.has(record)) == Some(true)
     }
 
     /// Applies `DeleteStarted` records to the catalog before they are written. A write can still succeed long
     /// after it has timed out, so this broker must not rely on these segments again, whatever its outcome.
     pub(crate) fn anticipate(&self, records: &[SegmentRecord]) {
-        let followed = self.followed();
+        let catalogs = self.catalogs();
         for record in records {
             let (SegmentRecord::Changed(change), Some(index)) =
-                (record, followed.index_of(record.partition()))
+                (record, catalogs.index_of(record.partition()))
             else {
                 continue;
             };
-            let mut part = followed.part(index).write();
-            if !part.has(record) {
-                part.unconfirmed.insert(change.id);
-                part.catalog.apply(record.clone());
+            let mut state = catalogs.partition(index).write();
+            if !state.has(record) {
+                state.unconfirmed.insert(change.id);
+                state.catalog.apply(record.clone());
             }
         }
     }
@@ -292,13 +297,13 @@ impl RemoteMetadataLog {
     }
 
     async fn send(&self, partition: TopicPartitionId, records: &[SegmentRecord]) -> Result<(), String> {
-        let (home, leader) = self
+        let (metadata_id, leader) = self
             .metadata_partition_of(partition)
             .ok_or("a partition has no leader. Start the brokers of its replicas")?;
         let batch = self.batch_of(records);
-        match self.producer.write(home, leader, batch).await.map_err(|error| error.to_string())? {
+        match self.producer.write(metadata_id, leader, batch).await.map_err(|error| error.to_string())? {
             ErrorCode::NONE => Ok(()),
-            error => Err(explain(leader, home.partition, error)),
+            error => Err(explain(leader, metadata_id.partition, error)),
         }
     }
 }

@@ -23,13 +23,13 @@ const PARALLEL_CHECKS: usize = 16;
 /// Verifies the segments that replicas want to offload, and then triggers retention again. Never returns.
 pub(crate) async fn run(shared: &JobContext) {
     let offloads = &shared.offloads;
-    let trouble = WarnEachMinute::default();
+    let failure_warning = WarnEachMinute::default();
     // The monotonic time of each partition's last failure.
     let mut failed = HashMap::<TopicPartitionId, Millis>::new();
     loop {
         let _ = timeout(millis(VALID_MS), offloads.has_work.notified()).await;
-        let wanted = mem::take(&mut *offloads.wanted.lock());
-        let checks: Vec<BoxFuture<'_, _>> = wanted
+        let requested = mem::take(&mut *offloads.requested.lock());
+        let checks: Vec<BoxFuture<'_, _>> = requested
             .into_iter()
             .map(|(id, segments)| async move { (id, verify_all(shared, &segments).await) }.boxed())
             .collect();
@@ -42,14 +42,15 @@ pub(crate) async fn run(shared: &JobContext) {
             failed.remove(&id);
             let (Err(reason), Some(replica)) = (result, shared.replicas.by_id(id)) else { continue };
             failed.insert(id, now);
-            if trouble.warns(now) {
+            if failure_warning.warns(now) {
                 warn!("{} keeps its uploaded segments on this broker's disk: {reason}", replica.name());
             }
         }
         // A replica that is still waiting repeats its request at each retention check, so older failures can
         // be forgotten.
-        let asks_ms = shared.replicas.config().dirs.log_retention_check_interval_ms.saturating_add(VALID_MS);
-        failed.retain(|_, at| now.since(*at) < asks_ms);
+        let request_interval_ms =
+            shared.replicas.config().dirs.log_retention_check_interval_ms.saturating_add(VALID_MS);
+        failed.retain(|_, at| now.since(*at) < request_interval_ms);
         shared.counts.unverified_partitions.set(failed.len() as i64);
         offloads.verified.lock().retain(|_, at| now.since(*at) < VALID_MS);
         if have_all_failed {

@@ -52,14 +52,14 @@ pub struct Owner {
     /// Number of rounds that have begun.
     begun: AtomicU64,
     wants_round: Notify,
-    last: watch::Sender<Round>,
+    last_round: watch::Sender<Round>,
 }
 
 /// The result of a round.
 #[derive(Clone, Debug, Default)]
 struct Round {
     number: u64,
-    verdict: OwnershipStatus,
+    status: OwnershipStatus,
     /// The store's time of this process's last heartbeat.
     store_now: Option<Millis>,
     restored_at: Option<Millis>,
@@ -94,15 +94,15 @@ impl Ownership {
     }
 
     /// Returns the reason why deletions are suspended, if they are.
-    fn hold(self) -> Option<&'static str> {
+    fn hold_reason(self) -> Option<&'static str> {
         if self.clones == CloneStatus::Other { Some(CLONED) } else { self.has_hold.then_some(ROLLED_BACK) }
     }
 }
 
 impl Owner {
     pub(crate) fn new(bucket: Arc<Bucket>, cluster_id: Arc<str>, image: Arc<ImageCell>) -> Self {
-        let last = watch::Sender::new(Round::default());
-        Self { bucket, cluster_id, image, begun: AtomicU64::new(0), wants_round: Notify::new(), last }
+        let last_round = watch::Sender::new(Round::default());
+        Self { bucket, cluster_id, image, begun: AtomicU64::new(0), wants_round: Notify::new(), last_round }
     }
 
     /// Returns the generation in which this cluster owns the bucket, based on a read that begins after this
@@ -130,7 +130,7 @@ impl Owner {
     pub fn confirm_deletions(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
             let ownership = self.next_ownership(Ownership::knows_clones).await?;
-            ownership.hold().map_or(Ok(()), |reason| Err(reason.to_owned()))
+            ownership.hold_reason().map_or(Ok(()), |reason| Err(reason.to_owned()))
         })
     }
 
@@ -138,20 +138,20 @@ impl Owner {
     /// until this cluster is confirmed as the owner.
     #[must_use]
     pub fn store_now(&self) -> Option<Millis> {
-        self.last.borrow().store_now
+        self.last_round.borrow().store_now
     }
 
     /// Returns the store's time of the restore that created the owning cluster, if there was one. It is known
     /// only after a confirmation.
     pub(crate) fn restored_at(&self) -> Option<Millis> {
-        self.last.borrow().restored_at
+        self.last_round.borrow().restored_at
     }
 
     /// True if this cluster was restored within the last `grace_ms`, or if that is not known yet.
     pub(crate) fn may_be_newly_restored(&self, grace_ms: i64) -> bool {
-        let last = self.last.borrow();
+        let last = self.last_round.borrow();
         let grace = GracePeriod { ms: grace_ms, store_now: last.store_now };
-        if grace.is_off() || self.is_restore_test() || matches!(last.verdict, OwnershipStatus::Refused(_)) {
+        if grace.is_off() || self.is_restore_test() || matches!(last.status, OwnershipStatus::Refused(_)) {
             return false;
         }
         match last.restored_at {
@@ -163,7 +163,7 @@ impl Owner {
     /// Returns this cluster's generation, if the last round has confirmed it. Makes no request.
     #[must_use]
     pub fn generation(&self) -> Option<Generation> {
-        match self.last.borrow().verdict {
+        match self.last_round.borrow().status {
             OwnershipStatus::Owns(ownership) => Some(ownership.generation),
             _ => None,
         }
@@ -173,8 +173,8 @@ impl Owner {
     /// last round has found one. Makes no request.
     #[must_use]
     pub fn hold(&self) -> Option<&'static str> {
-        match self.last.borrow().verdict {
-            OwnershipStatus::Owns(ownership) => ownership.hold(),
+        match self.last_round.borrow().status {
+            OwnershipStatus::Owns(ownership) => ownership.hold_reason(),
             _ => None,
         }
     }
@@ -207,15 +207,15 @@ impl Owner {
         if self.is_restore_test() {
             return Err("this cluster is a restore test, which never changes the bucket".to_owned());
         }
-        let mut rounds = self.last.subscribe();
+        let mut rounds = self.last_round.subscribe();
         let begun = self.begun.load(Ordering::SeqCst);
         self.wants_round.notify_one();
-        let verdict = async {
+        let ownership_found = async {
             loop {
                 // The sender lives as long as `self`.
                 let _ = rounds.changed().await;
                 let round = rounds.borrow_and_update().clone();
-                match round.verdict {
+                match round.status {
                     // This round began before the call, so it may have read outdated claims.
                     _ if round.number <= begun => {}
                     OwnershipStatus::Failed(reason) | OwnershipStatus::Refused(reason) => return Err(reason),
@@ -226,7 +226,7 @@ impl Owner {
                 }
             }
         };
-        timeout(MAX_WAIT, verdict).await.map_err(|_| {
+        timeout(MAX_WAIT, ownership_found).await.map_err(|_| {
             format!(
                 "the bucket's owner is unknown. Check the store, and the leaders of {REMOTE_METADATA_TOPIC}"
             )

@@ -20,13 +20,13 @@ pub(crate) struct Probe {
     /// True from a failed upload until a successful probe.
     is_needed: AtomicBool,
     /// Lets one probe run at a time.
-    turn: Semaphore,
+    permit: Semaphore,
 }
 
 impl Probe {
     /// Creates a probe that initially assumes that the store works.
     pub(crate) fn new() -> Self {
-        Self { is_needed: AtomicBool::new(false), turn: Semaphore::new(1) }
+        Self { is_needed: AtomicBool::new(false), permit: Semaphore::new(1) }
     }
 
     /// Records a failed upload, so that the next one probes the store first.
@@ -36,8 +36,8 @@ impl Probe {
 
     /// Waits until no other probe is running. The caller must hold the permit while it calls
     /// [`run_if_needed`](Self::run_if_needed).
-    pub(crate) async fn turn(&self) -> Result<SemaphorePermit<'_>, String> {
-        self.turn.acquire().await.map_err(|error| error.to_string())
+    pub(crate) async fn acquire(&self) -> Result<SemaphorePermit<'_>, String> {
+        self.permit.acquire().await.map_err(|error| error.to_string())
     }
 
     /// Tries the store if an upload has failed since the last successful probe. Gives up when `stopped`

@@ -200,7 +200,10 @@ impl Reader {
         if !partitions.is_empty() {
             let replicas = Arc::clone(&self.replicas);
             spawn_job_on(&self.runtime, async move {
-                partitions.into_iter().filter_map(|id| replicas.by_id(id)).for_each(|one| one.downloaded());
+                partitions
+                    .into_iter()
+                    .filter_map(|id| replicas.by_id(id))
+                    .for_each(|one| one.on_download_finished());
             });
         }
     }
@@ -264,19 +267,19 @@ impl RemoteLogs for Reader {
         if self.is_throttled(id, &config.remote) {
             return Poll::Pending;
         }
-        let answer = self.with_segments(id, |segments| {
+        let result = self.with_segments(id, |segments| {
             self.with_caches(|caches, now| caches.read(segments, log, read, now))
         });
-        let answer = ready!(self.to_replica_result(replica, answer));
+        let result = ready!(self.to_replica_result(replica, result));
         let counts = self.counts.of(&replica.name().topic);
         counts.fetch_requests.add(1);
-        let bytes: usize = answer.iter().flat_map(|records| &records.parts).map(|part| part.len()).sum();
+        let bytes: usize = result.iter().flat_map(|records| &records.parts).map(|part| part.len()).sum();
         if bytes > 0 {
             counts.fetch_bytes.add(bytes as u64);
             self.counts.cache_hits.add(1);
             self.quota.record(&config.remote.fetch_quota, self.clock.ticks(), bytes);
         }
-        Poll::Ready(answer)
+        Poll::Ready(result)
     }
 
     fn find_timestamp(
@@ -284,17 +287,17 @@ impl RemoteLogs for Reader {
         replica: &Replica,
         log: &Lineage,
         timestamp: i64,
-        room: &mut ottla_records::ReserveMemory<'_>,
+        reserve_memory: &mut ottla_records::ReserveMemory<'_>,
     ) -> Poll<Result<Option<TimestampAndOffset>, ErrorCode>> {
         let key = (replica.id(), latest_epoch(log), timestamp);
         let reached = self.with_caches(|caches, now| caches.searches.get(key, now).copied());
         let mut from = reached.unwrap_or(0).max(log.log_start);
-        let answer = self.search(replica.id(), log, timestamp, &mut from, room);
-        self.with_caches(|caches, now| match answer {
+        let result = self.search(replica.id(), log, timestamp, &mut from, reserve_memory);
+        self.with_caches(|caches, now| match result {
             Poll::Pending => caches.searches.insert(key, from, now),
             Poll::Ready(_) => caches.searches.remove(key),
         });
-        self.to_replica_result(replica, answer)
+        self.to_replica_result(replica, result)
     }
 
     fn head(
@@ -309,7 +312,7 @@ impl RemoteLogs for Reader {
         // the leader's.
         let Some(found) = self.metadata.with(replica.id(), find) else { return Poll::Pending };
         let Some(segment) = found else {
-            self.report_no_head(replica, last, epoch);
+            self.report_missing_prefix(replica, last, epoch);
             return Poll::Pending;
         };
         self.problems.lock().end(ProblemKey::MissingPrefix(replica.id()));

@@ -16,13 +16,13 @@ use crate::{
     shared::JobContext,
 };
 
-/// Lists the objects of a partition, and reads the manifests of the segments that `known` shows neither as
-/// uploaded nor as an accepted loss. `known` must be older than the listing, so that a segment that is
+/// Lists the objects of a partition, and reads the manifests of the segments that `catalog` shows neither as
+/// uploaded nor as an accepted loss. `catalog` must be older than the listing, so that a segment that is
 /// deleted in between is not mistaken for one that the catalog has lost.
 async fn inventory(
     shared: &JobContext,
     replica: &Replica,
-    known: &PartitionSegments,
+    catalog: &PartitionSegments,
 ) -> Result<PartitionInventory, String> {
     let listed = scan::list(&shared.bucket, &replica.name().topic, replica.id()).await;
     let listed = listed.map_err(|error| error.to_string())?;
@@ -30,8 +30,8 @@ async fn inventory(
     let mut chosen = Vec::new();
     for objects in listed.iter().filter(|objects| objects.is_complete()) {
         complete.insert(objects.id);
-        let is_given_up = || known.get(objects.id).is_some_and(|(segment, _)| segment.is_discarded());
-        if known.state(objects.id) < Some(SegmentState::CopyFinished) && !is_given_up() {
+        let is_discarded = || catalog.get(objects.id).is_some_and(|(segment, _)| segment.is_discarded());
+        if catalog.state(objects.id) < Some(SegmentState::CopyFinished) && !is_discarded() {
             chosen.push(objects.clone());
         }
     }

@@ -152,9 +152,9 @@ pub(crate) async fn indexes(
     Manifest::check_format(&names.manifest, &json).map_err(BucketError::Unusable)?;
     let object = get(bucket, &names.indexes, MAX_INDEXES_BYTES).await?;
     // No batches are read here, so the segment need not be split into chunks.
-    let whole = u64::from(u32::MAX);
-    let decoded =
-        Manifest::decode(&json).and_then(|manifest| Indexes::decode(segment, &manifest, &object, whole));
+    let chunk_bytes = u64::from(u32::MAX);
+    let decoded = Manifest::decode(&json)
+        .and_then(|manifest| Indexes::decode(segment, &manifest, &object, chunk_bytes));
     Ok(decoded.map_err(|why| FormatError(format!("{} is corrupt: {why}", names.indexes))))
 }
 
@@ -167,7 +167,7 @@ async fn with_retries<'a, T>(request: &(dyn Fn() -> BucketFuture<'a, T> + Sync))
     for _ in 1..ATTEMPTS {
         match request().await {
             Err(error) if !error.is_missing() => {}
-            answer => return answer,
+            result => return result,
         }
     }
     request().await

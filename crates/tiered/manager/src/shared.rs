@@ -55,7 +55,7 @@ pub(crate) struct JobContext {
     /// The known deletion markers of the partitions that this broker leads. Lock order: after the catalog.
     pub(crate) markers: Mutex<HashMap<TopicPartitionId, DeletionMarkers>>,
     /// The abandoned uploads whose objects are known to be complete. Lock order: after the catalog.
-    pub(crate) whole_copies: Mutex<HashSet<SegmentId>>,
+    pub(crate) intact_uploads: Mutex<HashSet<SegmentId>>,
     pub(crate) scrubs: Scrubs,
     pub(crate) stop: watch::Sender<bool>,
 }
@@ -105,7 +105,7 @@ pub(crate) struct Leadership {
     pub(crate) replica: Arc<Replica>,
     pub(crate) epoch: LeaderEpoch,
     /// True if the leadership also ends when uploads are disabled.
-    pub(crate) needs_copies: bool,
+    pub(crate) needs_uploads: bool,
 }
 
 impl Leadership {
@@ -119,7 +119,7 @@ impl Leadership {
             && view.is_leader
             && view.leader_epoch == self.epoch
             && hosted.is_some_and(|hosted| Arc::ptr_eq(&hosted, &self.replica))
-            && self.replica.tiering().is_some_and(|tiering| tiering.uploads_enabled || !self.needs_copies)
+            && self.replica.tiering().is_some_and(|tiering| tiering.uploads_enabled || !self.needs_uploads)
     }
 
     /// Runs `work`, and cancels it if the leadership ends first.

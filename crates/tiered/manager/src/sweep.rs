@@ -35,7 +35,7 @@ pub(crate) async fn run(shared: &JobContext) {
     let mut images = shared.image.watch();
     let mut changes = shared.metadata.changes();
     let mut failures = 0_u32;
-    let trouble = WarnEachMinute::default();
+    let failure_warning = WarnEachMinute::default();
     let mut topics = MissingTopicSweep::default();
     let mut untiered = UntieredSweep::default();
     loop {
@@ -52,7 +52,7 @@ pub(crate) async fn run(shared: &JobContext) {
         shared.counts.deleted_topics.set(gauge(topics.deleted()));
         shared.counts.orphaned_topics.set(gauge(topics.orphaned() + untiered.orphaned()));
         if let Err(reason) = swept {
-            if trouble.warns(shared.clock.ticks()) {
+            if failure_warning.warns(shared.clock.ticks()) {
                 warn!("Remote segments of deleted or untiered topics stay in the bucket for now: {reason}");
             }
             failures = failures.saturating_add(1);
@@ -60,7 +60,7 @@ pub(crate) async fn run(shared: &JobContext) {
             continue;
         }
         failures = 0;
-        if trouble.resolve() {
+        if failure_warning.resolve() {
             info!("The cleanup of remote segments of deleted or untiered topics works again");
         }
         sleep(PAUSE).await;

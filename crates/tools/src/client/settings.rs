@@ -27,9 +27,9 @@ impl Settings {
     ///
     /// # Errors
     /// The file cannot be read, or an option was given twice.
-    pub(crate) fn of(given: &ParsedOptions) -> Result<Self> {
-        let settings = Self::load(given.value("command-config")?)?;
-        Ok(settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()))
+    pub(crate) fn of(options: &ParsedOptions) -> Result<Self> {
+        let settings = Self::load(options.value("command-config")?)?;
+        Ok(settings.with_servers(options.value("bootstrap-server")?.unwrap_or_default()))
     }
 
     /// Reads a `.properties` file, if there is one.
@@ -160,22 +160,22 @@ impl Settings {
     /// An address is malformed, or no name can be resolved.
     fn bootstrap(&self) -> Result<(bool, Vec<Address>)> {
         let key = if self.get(CONTROLLERS).is_some() { CONTROLLERS } else { SERVERS };
-        let mut found = Vec::new();
+        let mut addresses = Vec::new();
         for text in
             self.get(key).unwrap_or_default().split(',').map(str::trim).filter(|text| !text.is_empty())
         {
             let (host, port) = address(text)?;
             match (&*host, port).to_socket_addrs() {
-                Ok(_) => found.push((host, port)),
+                Ok(_) => addresses.push((host, port)),
                 Err(error) => {
                     console::error(&format!("WARN Couldn't resolve server {text} from {key}: {error}\n"))
                 }
             }
         }
-        if found.is_empty() {
+        if addresses.is_empty() {
             return Err(config(format!("No resolvable bootstrap urls given in {key}")));
         }
-        Ok((key == CONTROLLERS, found))
+        Ok((key == CONTROLLERS, addresses))
     }
 }
 

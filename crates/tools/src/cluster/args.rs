@@ -46,7 +46,7 @@ pub(super) struct Args {
 
 impl Args {
     /// Returns the shell-quoted prefix for another command against the same cluster.
-    pub(super) fn program(&self) -> String {
+    pub(super) fn command_prefix(&self) -> String {
         let mut line = String::from("ottla cluster");
         if self.bootstrap_server != DEFAULT_SERVER {
             line += &format!(" --bootstrap-server {}", quoted(&self.bootstrap_server));

@@ -20,7 +20,7 @@ pub(super) async fn run(client: &Client, id: NodeId, output: &mut Output) -> Res
         return Err(unknown_broker_error(&snapshot, id));
     }
     let reasons = reasons(&snapshot, quorum.as_ref(), id, &output.command_prefix);
-    output.object(|| json!({ "broker": id, "safe": reasons.is_empty(), "reasons": reasons }));
+    output.print_json(|| json!({ "broker": id, "safe": reasons.is_empty(), "reasons": reasons }));
     if reasons.is_empty() {
         output.line(format_args!("Node {id} can stop now."));
         return Ok(0);
@@ -31,9 +31,15 @@ pub(super) async fn run(client: &Client, id: NodeId, output: &mut Output) -> Res
 }
 
 /// Returns the reasons why a node must not stop.
-fn reasons(snapshot: &BalancerSnapshot, quorum: Option<&Quorum>, id: NodeId, program: &str) -> Vec<String> {
-    let hit = snapshot.cluster.depending_on(id);
-    let effects = [(&hit.offline, "go offline"), (&hit.below_minimum, "fall below min.insync.replicas")];
+fn reasons(
+    snapshot: &BalancerSnapshot,
+    quorum: Option<&Quorum>,
+    id: NodeId,
+    command_prefix: &str,
+) -> Vec<String> {
+    let affected = snapshot.cluster.depending_on(id);
+    let effects =
+        [(&affected.offline, "go offline"), (&affected.below_minimum, "fall below min.insync.replicas")];
     let effects = effects.into_iter().filter(|(names, _)| !names.is_empty()).map(|(names, effect)| {
         format!("{} would {effect}: {}.", count(names.len(), "partition"), few(names))
     });
@@ -42,11 +48,12 @@ fn reasons(snapshot: &BalancerSnapshot, quorum: Option<&Quorum>, id: NodeId, pro
         let found = snapshot.cluster.partition(&name.topic, name.partition);
         found.is_some_and(|(topic, partition)| partition.target().count() <= topic.min_in_sync)
     };
-    let lasting: Vec<_> = hit.offline.iter().chain(&hit.below_minimum).filter(has_no_spare).collect();
-    if !lasting.is_empty() {
+    let without_spare: Vec<_> =
+        affected.offline.iter().chain(&affected.below_minimum).filter(has_no_spare).collect();
+    if !without_spare.is_empty() {
         reasons.push(format!(
-            "Waiting does not help {}: there is no spare replica. Add replicas, or run: {program} drain {id}",
-            few(lasting)
+            "Waiting does not help {}: there is no spare replica. Add replicas, or run: {command_prefix} drain {id}",
+            few(without_spare)
         ));
     }
     if let Some(Node { address: (host, port), .. }) = snapshot.silent().find(|node| node.id == id) {

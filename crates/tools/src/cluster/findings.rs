@@ -9,10 +9,11 @@ use super::{Output, count};
 const SHOWN_GROUPS: usize = 20;
 
 /// Returns one text for each problem, those of groups last.
-pub(super) fn problems(diagnosis: &Diagnosis, program: &str) -> Vec<String> {
-    let of_cluster = diagnosis.cluster.iter().filter(|it| it.is_problem()).map(|it| line("", it, program));
+pub(super) fn problems(diagnosis: &Diagnosis, command_prefix: &str) -> Vec<String> {
+    let of_cluster =
+        diagnosis.cluster.iter().filter(|it| it.is_problem()).map(|it| line("", it, command_prefix));
     let of_group = |it: &GroupDiagnosis| {
-        line(&format!("Group {}: {}. ", it.id, it.verdict().kind), it.verdict(), program)
+        line(&format!("Group {}: {}. ", it.id, it.verdict().kind), it.verdict(), command_prefix)
     };
     of_cluster.chain(diagnosis.troubled().map(of_group)).collect()
 }
@@ -49,31 +50,35 @@ pub(super) fn tally(groups: &[GroupDiagnosis]) -> String {
     format!("{} ({})", groups.len(), counts.join(", "))
 }
 
-pub(super) fn objects(findings: &[Finding], program: &str) -> Value {
+pub(super) fn objects(findings: &[Finding], command_prefix: &str) -> Value {
     Value::from_iter(findings.iter().map(|it| {
-        let remedy = remedy(it, program);
+        let remedy = remedy(it, command_prefix);
         json!({ "severity": it.severity.name(), "kind": it.kind, "evidence": it.evidence, "remedy": remedy })
     }))
 }
 
-pub(super) fn group_object(group: &GroupDiagnosis, program: &str) -> Value {
+pub(super) fn group_object(group: &GroupDiagnosis, command_prefix: &str) -> Value {
     json!({
         "id": group.id, "type": group.kind, "members": group.members, "verdict": group.verdict().kind,
         "lag": group.is_lag_complete.then_some(group.lag), "lag_ms": group.age.is_exact.then_some(group.age.ms),
-        "findings": objects(group.findings(), program),
+        "findings": objects(group.findings(), command_prefix),
     })
 }
 
 /// Formats a finding. Control characters are replaced, because clients choose the names that it contains.
-fn line(subject: &str, finding: &Finding, program: &str) -> String {
-    let text =
-        format!("{}: {subject}{} {}", finding.severity.name(), finding.evidence, remedy(finding, program));
+fn line(subject: &str, finding: &Finding, command_prefix: &str) -> String {
+    let text = format!(
+        "{}: {subject}{} {}",
+        finding.severity.name(),
+        finding.evidence,
+        remedy(finding, command_prefix)
+    );
     text.replace(char::is_control, "?")
 }
 
 /// Returns the remedy of a finding, followed by the `ottla cluster` command for it, if there is one.
-fn remedy(finding: &Finding, program: &str) -> String {
-    let command = match &finding.step {
+fn remedy(finding: &Finding, command_prefix: &str) -> String {
+    let command = match &finding.action {
         Some(SuggestedAction::Drain(id)) => format!("drain {id}"),
         Some(SuggestedAction::Unregister(id)) => format!("drain {id} --unregister"),
         Some(SuggestedAction::Balance) => "balance".into(),
@@ -87,5 +92,5 @@ fn remedy(finding: &Finding, program: &str) -> String {
         Some(SuggestedAction::Topic(_) | SuggestedAction::Record(..) | SuggestedAction::Transactions)
         | None => return finding.remedy.clone(),
     };
-    format!("{} Command: {program} {command}", finding.remedy)
+    format!("{} Command: {command_prefix} {command}", finding.remedy)
 }

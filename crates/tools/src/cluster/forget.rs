@@ -18,8 +18,8 @@ pub(super) enum StateKind {
     RestoredSettings,
 }
 
-pub(super) async fn run(client: &Client, part: StateKind, yes: bool, output: &mut Output) -> Result<u8> {
-    let request = match part {
+pub(super) async fn run(client: &Client, kind: StateKind, yes: bool, output: &mut Output) -> Result<u8> {
+    let request = match kind {
         StateKind::SchemaIds => delete_state_request(schema_ids::PREFIX),
         StateKind::UnknownGroups => delete_state_request(restored::EARLIEST_UNTIL.name()),
         // Kafka's controllers can only delete an exact key, not a prefix. Deleting the first chunk is enough,
@@ -31,8 +31,8 @@ pub(super) async fn run(client: &Client, part: StateKind, yes: bool, output: &mu
         "incrementalAlterConfigs",
         Destination::Controller,
         |_| request.clone(),
-        |_, answer| {
-            answer
+        |_, response| {
+            response
                 .responses
                 .iter()
                 .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
@@ -40,6 +40,6 @@ pub(super) async fn run(client: &Client, part: StateKind, yes: bool, output: &mu
     );
     sent.await?;
     output.line("Done.");
-    output.object(|| json!({ "result": "done" }));
+    output.print_json(|| json!({ "result": "done" }));
     Ok(0)
 }

@@ -14,7 +14,7 @@ use super::{
     INTERRUPTED, Output,
     args::Options,
     count, few,
-    plan::{confirm, object, print},
+    plan::{confirm, print, to_json},
     progress::ProgressReporter,
     signals::Signals,
     status::NO_CONTROLLER,
@@ -32,8 +32,8 @@ const POLL: Duration = Duration::from_millis(250);
 pub(super) async fn balance(client: &Client, options: &Options, output: &mut Output) -> Result<u8> {
     let mut goals = Goals { disk_limit_percent: options.disk_limit, ..Goals::default() };
     let clock = SystemClock::new();
-    let mut watch = ClusterWatcher::new(client, &clock);
-    let (snapshot, plan) = prepare(&mut watch, &mut goals, output).await?;
+    let mut watcher = ClusterWatcher::new(client, &clock);
+    let (snapshot, plan) = prepare(&mut watcher, &mut goals, output).await?;
     print(&plan, options, output);
     if options.dry_run {
         return finish("planned", &plan, output);
@@ -47,7 +47,7 @@ pub(super) async fn balance(client: &Client, options: &Options, output: &mut Out
         )?;
         let mut signals = Signals::catch()?;
         match carry_out(
-            watch,
+            watcher,
             goals,
             &plan,
             options,
@@ -75,16 +75,16 @@ pub(super) async fn drain(
     let mut goals =
         Goals { disk_limit_percent: options.disk_limit, leaving, only_leaving: true, ..Goals::default() };
     let clock = SystemClock::new();
-    let mut watch = ClusterWatcher::new(client, &clock);
-    let (snapshot, plan) = prepare(&mut watch, &mut goals, output).await?;
+    let mut watcher = ClusterWatcher::new(client, &clock);
+    let (snapshot, plan) = prepare(&mut watcher, &mut goals, output).await?;
     print(&plan, options, output);
     if options.dry_run {
         return finish("planned", &plan, output);
     }
     confirm(&format!("Cordon and drain broker {}?", few(&goals.leaving)), &plan, options)?;
     let mut signals = Signals::catch()?;
-    let meter = ProgressReporter::new(&mut signals, &output.command_prefix);
-    let outcome = carry_out(watch, goals.clone(), &plan, options, meter).await;
+    let reporter = ProgressReporter::new(&mut signals, &output.command_prefix);
+    let outcome = carry_out(watcher, goals.clone(), &plan, options, reporter).await;
     if !outcome.as_ref().is_ok_and(|outcome| *outcome != RunOutcome::Interrupted) {
         if goals.leaving.iter().any(|id| snapshot.cluster.is_running(*id)) {
             output.line_now(
@@ -128,8 +128,8 @@ pub(super) async fn set_factor(
     let factor = Some(FactorChange { topic: topic.into(), replicas });
     let mut goals = Goals { disk_limit_percent: options.disk_limit, factor, ..Goals::default() };
     let clock = SystemClock::new();
-    let mut watch = ClusterWatcher::new(client, &clock);
-    let (BalancerSnapshot { cluster, .. }, plan) = prepare(&mut watch, &mut goals, output).await?;
+    let mut watcher = ClusterWatcher::new(client, &clock);
+    let (BalancerSnapshot { cluster, .. }, plan) = prepare(&mut watcher, &mut goals, output).await?;
     print(&plan, options, output);
     if replicas == 1 {
         output.line_now("Warning: With one replica, the loss of a disk destroys records.");
@@ -148,8 +148,8 @@ pub(super) async fn set_factor(
     if !is_reached(&cluster, &goals) || has_unused_throttle {
         confirm(&format!("Change the replication factor of {topic} to {replicas}?"), &plan, options)?;
         let mut signals = Signals::catch()?;
-        let meter = ProgressReporter::new(&mut signals, &output.command_prefix);
-        if carry_out(watch, goals, &plan, options, meter).await? == RunOutcome::Interrupted {
+        let reporter = ProgressReporter::new(&mut signals, &output.command_prefix);
+        if carry_out(watcher, goals, &plan, options, reporter).await? == RunOutcome::Interrupted {
             return interrupted(&plan, output);
         }
     }
@@ -160,12 +160,12 @@ pub(super) async fn set_factor(
 /// Takes a cluster snapshot and computes the plan. Fails for an unknown broker or topic, and for a plan that
 /// cannot run.
 async fn prepare(
-    watch: &mut ClusterWatcher<'_>,
+    watcher: &mut ClusterWatcher<'_>,
     goals: &mut Goals,
     output: &mut Output,
 ) -> Result<(BalancerSnapshot, Plan)> {
-    watch.client.cluster_without_retries().await?;
-    let mut snapshot = watch.snapshot().await.map_err(|error| match error.retriable_if_temporary() {
+    watcher.client.cluster_without_retries().await?;
+    let mut snapshot = watcher.snapshot().await.map_err(|error| match error.retriable_if_temporary() {
         error if error.is_retriable() => anyhow!("{NO_CONTROLLER} The last error: {error}"),
         error => error.into(),
     })?;
@@ -179,7 +179,7 @@ async fn prepare(
     }
     for round in 1.. {
         sleep(SAMPLE).await;
-        snapshot = watch.snapshot().await?;
+        snapshot = watcher.snapshot().await?;
         // A dead broker still leads its partitions until the controller fences it.
         let Some(Node { id, address: (host, port), .. }) = snapshot.silent().next() else { break };
         match round {
@@ -199,17 +199,17 @@ async fn prepare(
 }
 
 async fn carry_out(
-    watch: ClusterWatcher<'_>,
+    watcher: ClusterWatcher<'_>,
     goals: Goals,
     plan: &Plan,
     options: &Options,
-    mut meter: ProgressReporter<'_>,
+    mut reporter: ProgressReporter<'_>,
 ) -> Result<RunOutcome> {
     // Later plans of the run need the same consent as the first one.
     let goals = Goals { keeps_racks: !options.allow_fewer_racks, ..goals };
     let limits =
         MoveLimits { throttle: options.throttle.0, moves_per_broker: options.moves_per_broker.into() };
-    Ok(PlanRun::new(watch, goals, limits, &mut meter).carry_out(plan).await?)
+    Ok(PlanRun::new(watcher, goals, limits, &mut reporter).carry_out(plan).await?)
 }
 
 /// Waits until a broker has stopped, and unregisters it. False if a signal ends the wait.
@@ -246,7 +246,7 @@ async fn unregister_when_stopped(
 }
 
 fn finish(result: &str, plan: &Plan, output: &mut Output) -> Result<u8> {
-    output.object(|| object(result, plan));
+    output.print_json(|| to_json(result, plan));
     Ok(0)
 }
 

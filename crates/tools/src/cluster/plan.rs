@@ -154,7 +154,7 @@ pub(super) fn ask(question: &str, yes: bool) -> Result<()> {
 }
 
 /// Returns the object for `--json`.
-pub(super) fn object(result: &str, plan: &Plan) -> Value {
+pub(super) fn to_json(result: &str, plan: &Plan) -> Value {
     let moves = plan.moves.iter().map(|one| {
         let dirs = one.dirs.iter().map(|(broker, path)| json!({ "broker": broker, "path": path }));
         json!({

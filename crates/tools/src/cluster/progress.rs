@@ -18,7 +18,7 @@ const LINE_MS: i64 = 10_000;
 pub(super) struct ProgressReporter<'a> {
     signals: &'a mut Signals,
     /// The prefix of suggested commands.
-    program: &'a str,
+    command_prefix: &'a str,
     bar: ProgressBar,
     /// Bytes that were left at the last step.
     left: u64,
@@ -28,15 +28,15 @@ pub(super) struct ProgressReporter<'a> {
 }
 
 impl<'a> ProgressReporter<'a> {
-    pub(super) fn new(signals: &'a mut Signals, program: &'a str) -> Self {
+    pub(super) fn new(signals: &'a mut Signals, command_prefix: &'a str) -> Self {
         let style = ProgressStyle::with_template("{bar:24} {wide_msg}").expect("the template is valid");
         let bar = ProgressBar::new(0).with_style(style).with_finish(ProgressFinish::AndClear);
-        Self { signals, program, bar, left: 0, printed: None, is_paused: false }
+        Self { signals, command_prefix, bar, left: 0, printed: None, is_paused: false }
     }
 }
 
 impl Operator for ProgressReporter<'_> {
-    fn stops(&mut self) -> bool {
+    fn should_stop(&mut self) -> bool {
         let stops = self.signals.has_arrived();
         if stops {
             self.note("Cancelling the running moves. Press Ctrl-C again to leave them running.");
@@ -56,7 +56,9 @@ impl Operator for ProgressReporter<'_> {
     /// Prints a line when a pause begins, with its reason, and when it ends.
     fn pause(&mut self, reason: Option<String>) {
         match (std::mem::replace(&mut self.is_paused, reason.is_some()), reason) {
-            (false, Some(reason)) => self.note(&format!("Paused: {}", with_program(reason, self.program))),
+            (false, Some(reason)) => {
+                self.note(&format!("Paused: {}", with_program(reason, self.command_prefix)))
+            }
             (true, None) => self.note("Resuming."),
             _ => {}
         }

@@ -48,11 +48,15 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
     client.cluster_without_retries().await?;
     // Before the first change, Ctrl-C simply ends the process.
     let signals = OnceCell::new();
-    let stops = || signals.get().is_some_and(Signals::has_arrived);
-    let access =
-        ReadContext { client, fetcher: client, record_limit: DEFAULT_RECORD_LIMIT, should_stop: &stops };
+    let should_stop = || signals.get().is_some_and(Signals::has_arrived);
+    let context = ReadContext {
+        client,
+        fetcher: client,
+        record_limit: DEFAULT_RECORD_LIMIT,
+        should_stop: &should_stop,
+    };
     let only = args.only.clone().unwrap_or_default();
-    let choice = DeadLetterFilter {
+    let filter = DeadLetterFilter {
         group: args.group.clone(),
         topic: args.from.clone(),
         only,
@@ -60,61 +64,62 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
         trusts_offsets: args.trust_offsets,
         ends: None,
     };
-    let mut letters = DeadLetters::open(access, choice).await?;
+    let mut letters = DeadLetters::open(context, filter).await?;
     // Only the counts are needed, so the read has no byte limit and the callback does nothing.
-    let found = letters.count(usize::MAX, &mut |_, _, _| {}).await?;
-    let total = found.total();
-    describe(&found, args, letters.topic(), output);
-    if args.dry_run || (total == 0 && found.is_complete) {
+    let counts = letters.count(usize::MAX, &mut |_, _, _| {}).await?;
+    let total = counts.total();
+    describe(&counts, args, letters.topic(), output);
+    if args.dry_run || (total == 0 && counts.is_complete) {
         // Skip past any other records in the topic, because the cluster status would still count their
         // offsets as waiting.
         if !args.dry_run {
             letters.discard().await?;
         }
-        output.object(|| json!({ "found": total, "sent": 0 }));
+        output.print_json(|| json!({ "found": total, "sent": 0 }));
         return Ok(0);
     }
     if args.discard {
         ask("Discard them?", args.yes)?;
         letters.discard().await?;
         output.line(format_args!("Discarded {}. --again can still send them.", count(total, "dead letter")));
-        output.object(|| json!({ "found": total, "sent": 0, "discarded": total }));
+        output.print_json(|| json!({ "found": total, "sent": 0, "discarded": total }));
         return Ok(0);
     }
     ask("Every group that reads these topics will get the records again. Send them?", args.yes)?;
     let _ = signals.set(Signals::catch()?);
     let bar = ProgressBar::new(total as u64).with_finish(ProgressFinish::AndClear);
-    let mut progress = move |so_far: &ResendOutcome| bar.set_position((so_far.sent + so_far.left) as u64);
+    let mut progress = move |so_far: &ResendOutcome| bar.set_position((so_far.sent + so_far.skipped) as u64);
     let outcome = letters.send(&SystemClock::new(), &mut progress).await;
     drop(progress);
     report(&outcome, total, args.again, output);
     Ok(match outcome.rest {
-        None if outcome.left == 0 && outcome.error.is_none() => 0,
-        Some(_) if stops() => INTERRUPTED,
+        None if outcome.skipped == 0 && outcome.error.is_none() => 0,
+        Some(_) if should_stop() => INTERRUPTED,
         _ => FAILED,
     })
 }
 
-fn describe(found: &DeadLetterCounts, args: &Args, topic: &str, output: &mut Output) {
-    let letters = count(found.total(), if args.again { "dead letter" } else { "waiting dead letter" });
+fn describe(counts: &DeadLetterCounts, args: &Args, topic: &str, output: &mut Output) {
+    let letters = count(counts.total(), if args.again { "dead letter" } else { "waiting dead letter" });
     output.line_now(format_args!("Found {letters} of group {} in {topic}.", args.group));
-    for (topic, letters) in &found.by_topic {
+    for (topic, letters) in &counts.by_topic {
         output.line_now(format_args!("  {letters} for {topic}"));
     }
-    if found.not_resendable > 0 {
+    if counts.not_resendable > 0 {
         output.line_now(format_args!(
             "  {} too large, or for topics that the group does not read",
-            found.not_resendable
+            counts.not_resendable
         ));
     }
-    if !found.is_complete {
+    if !counts.is_complete {
         output.line_now(format_args!("An open transaction in {topic} hides further records."));
     }
 }
 
 fn report(outcome: &ResendOutcome, total: usize, again: bool, output: &mut Output) {
     output.line_now(format_args!("Sent {} again.", count(outcome.sent, "record")));
-    let obstacles = outcome.obstacles.iter().map(|(why, letters)| format!("cannot send {letters}: {why}"));
+    let obstacles =
+        outcome.skipped_by_reason.iter().map(|(why, letters)| format!("cannot send {letters}: {why}"));
     let errors: Vec<_> = obstacles.chain(outcome.error.iter().map(ToString::to_string)).collect();
     for error in &errors {
         console::error(&format!("error: {error}\n"));
@@ -126,12 +131,12 @@ fn report(outcome: &ResendOutcome, total: usize, again: bool, output: &mut Outpu
         console::error(&format!("The run has ended early. Continue with: --again --only {rest}\n"));
     } else if outcome.rest.is_some() {
         console::error("More dead letters are waiting. Run the command again to continue.\n");
-    } else if outcome.left > 0 {
+    } else if outcome.skipped > 0 {
         console::error("These dead letters remain unsent. If the cause cannot be fixed, add --discard.\n");
     }
-    output.object(|| {
+    output.print_json(|| {
         json!({
-            "found": total, "sent": outcome.sent, "left": outcome.left,
+            "found": total, "sent": outcome.sent, "left": outcome.skipped,
             "complete": outcome.rest.is_none() && outcome.error.is_none(),
             "remaining": outcome.rest.as_ref().map(ToString::to_string), "errors": Value::from(errors),
         })

@@ -42,7 +42,7 @@ pub(super) async fn run(client: &Client, brokers_only: bool, output: &mut Output
     let status =
         Status { loads: balancer_snapshot.cluster.loads(), balancer_snapshot, quorum, snapshot, diagnosis };
     let program = output.command_prefix.clone();
-    output.object(|| status.object(&program));
+    output.print_json(|| status.object(&program));
     status.print(output);
     Ok(if status.diagnosis.is_healthy() { 0 } else { UNHEALTHY })
 }
@@ -87,9 +87,9 @@ impl Status {
         for (id, build) in self.builds() {
             nodes.entry(build.map_or_else(|| "unknown".to_owned(), Build::to_string)).or_default().push(id);
         }
-        let parts: Vec<_> =
+        let entries: Vec<_> =
             nodes.iter().map(|(build, ids)| format!("{build} on {}", join(ids, ", "))).collect();
-        output.line(format_args!("Versions:   {}", parts.join("; ")));
+        output.line(format_args!("Versions:   {}", entries.join("; ")));
     }
 
     fn print(&self, output: &mut Output) {
@@ -118,14 +118,14 @@ impl Status {
             output.line(format_args!("Quorum:     leader {leader}, voters {voters}"));
         }
         self.print_versions(output);
-        let [own, internal] = [false, true].map(|wanted| {
-            let topics = cluster.topics.iter().filter(|topic| is_protected_topic(&topic.name) == wanted);
+        let [user, internal] = [false, true].map(|is_internal| {
+            let topics = cluster.topics.iter().filter(|topic| is_protected_topic(&topic.name) == is_internal);
             (topics.clone().map(|topic| topic.partitions.len()).sum::<usize>(), topics.count())
         });
         output.line(format_args!(
             "Partitions: {} in {}, and {} internal",
-            own.0,
-            count(own.1, "topic"),
+            user.0,
+            count(user.1, "topic"),
             internal.0
         ));
         if !self.diagnosis.groups.is_empty() {
@@ -142,7 +142,7 @@ impl Status {
                 self.snapshot.network.iter().map(|view| view.skew_ms.unsigned_abs()).max().unwrap_or(0);
             output.line(format_args!("Clocks:     largest skew {:.1} s", skew_ms as f64 / 1000.0));
         }
-        let mut silent = network::findings(&self.snapshot.network);
+        let mut silent = network::find_problems(&self.snapshot.network);
         silent.retain(|problem| problem.may_be_down);
         if !silent.is_empty() {
             output.line("Network:    some nodes are down or unreachable");
@@ -160,11 +160,11 @@ impl Status {
         for (name, partition) in self.moves().take(SHOWN_MOVES) {
             let [from, to] = replicas_before_and_after(partition);
             let left = size(partition.bytes_left());
-            let way = match partition.is_reassigning() {
+            let direction = match partition.is_reassigning() {
                 true => format!("{} -> {}", join(&from, ","), join(&to, ",")),
                 false => "to another log directory".to_owned(),
             };
-            output.line(format_args!("  {name}: {way}, {left} left"));
+            output.line(format_args!("  {name}: {direction}, {left} left"));
         }
     }
 

@@ -100,7 +100,7 @@ impl Deserializer {
     ///
     /// # Errors
     /// The number of bytes does not match the size of the type.
-    fn show(self, bytes: &[u8]) -> Result<String> {
+    fn deserialize_to_text(self, bytes: &[u8]) -> Result<String> {
         fn number<const N: usize>(kind: Deserializer, bytes: &[u8]) -> Result<[u8; N]> {
             bytes.try_into().map_err(|_| {
                 let text = format!("Size of data received by {kind:?}Deserializer is not {N}");
@@ -124,7 +124,7 @@ impl Deserializer {
 impl Formatter {
     /// Reads the settings: `print.key`, `key.separator` and so on.
     pub(super) fn new(settings: &Settings) -> Self {
-        hints::keys(settings, KEYS);
+        hints::suggest_keys(settings, KEYS);
         let is_true = |key: &str, default: bool| {
             settings.get(key).map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
         };
@@ -169,41 +169,44 @@ impl Formatter {
             TimestampType::LogAppendTime => "LogAppendTime",
         };
         if self.timestamp {
-            self.field(out, format_args!("{kind}:{}", record.timestamp));
+            self.start_field(out, format_args!("{kind}:{}", record.timestamp));
         }
         if self.partition {
-            self.field(out, format_args!("Partition:{}", consumed.at.partition));
+            self.start_field(out, format_args!("Partition:{}", consumed.at.partition));
         }
         if self.offset {
-            self.field(out, format_args!("Offset:{}", record.offset));
+            self.start_field(out, format_args!("Offset:{}", record.offset));
         }
         if self.delivery {
             match consumed.delivery_count {
-                Some(count) => self.field(out, format_args!("Delivery:{count}")),
-                None => self.field(out, format_args!("Delivery:NOT_PRESENT")),
+                Some(count) => self.start_field(out, format_args!("Delivery:{count}")),
+                None => self.start_field(out, format_args!("Delivery:NOT_PRESENT")),
             }
         }
         if self.epoch {
-            self.field(out, format_args!("Epoch:NOT_PRESENT"));
+            self.start_field(out, format_args!("Epoch:NOT_PRESENT"));
         }
         if self.headers {
-            self.field(out, format_args!("{}", if record.headers.is_empty() { "NO_HEADERS" } else { "" }));
+            self.start_field(
+                out,
+                format_args!("{}", if record.headers.is_empty() { "NO_HEADERS" } else { "" }),
+            );
             for (at, header) in record.headers.enumerate() {
                 if at > 0 {
                     out.extend_from_slice(self.headers_separator.as_bytes());
                 }
                 out.extend_from_slice(header.key);
                 out.push(b':');
-                self.bytes(out, header.value, self.headers_type)?;
+                self.write_bytes(out, header.value, self.headers_type)?;
             }
         }
         if self.key {
-            self.field(out, format_args!(""));
-            self.bytes(out, record.key, self.key_type)?;
+            self.start_field(out, format_args!(""));
+            self.write_bytes(out, record.key, self.key_type)?;
         }
         if self.value {
-            self.field(out, format_args!(""));
-            self.bytes(out, record.value, self.value_type)?;
+            self.start_field(out, format_args!(""));
+            self.write_bytes(out, record.value, self.value_type)?;
         }
         if !out.is_empty() {
             // Remove the separator that was written before the first field.
@@ -214,7 +217,7 @@ impl Formatter {
     }
 
     /// Writes a separator and the beginning of a field.
-    fn field(&self, out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
+    fn start_field(&self, out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
         out.extend_from_slice(self.key_separator.as_bytes());
         // Writing to a `Vec` cannot fail.
         let _ = out.write_fmt(text);
@@ -222,10 +225,10 @@ impl Formatter {
 
     /// Writes a key, a value or a header value. As in Kafka, null is replaced by `null.literal`, which then
     /// also goes through the deserializer.
-    fn bytes(&self, out: &mut Vec<u8>, bytes: Option<&[u8]>, kind: Option<Deserializer>) -> Result<()> {
+    fn write_bytes(&self, out: &mut Vec<u8>, bytes: Option<&[u8]>, kind: Option<Deserializer>) -> Result<()> {
         let bytes = bytes.unwrap_or(self.null.as_bytes());
         match kind {
-            Some(kind) => out.extend_from_slice(kind.show(bytes)?.as_bytes()),
+            Some(kind) => out.extend_from_slice(kind.deserialize_to_text(bytes)?.as_bytes()),
             None => out.extend_from_slice(bytes),
         }
         Ok(())

@@ -21,8 +21,8 @@ pub(crate) struct Limits {
 
 impl Limits {
     /// Reads `--max-messages` and `--timeout-ms`. A negative number means no limit.
-    pub(crate) fn of(given: &ParsedOptions) -> Result<Self> {
-        let limit = |option| given.number::<i64>(option).map(|found| u64::try_from(found?).ok());
+    pub(crate) fn of(options: &ParsedOptions) -> Result<Self> {
+        let limit = |option| options.number::<i64>(option).map(|number| u64::try_from(number?).ok());
         Ok(Self {
             records: limit("max-messages")?,
             idle_timeout: limit("timeout-ms")?.map(Duration::from_millis),
@@ -33,24 +33,24 @@ impl Limits {
 /// Returns the settings of the consumer. Later sources override earlier ones. `old_config` is the tool's
 /// deprecated name of `--command-config`.
 pub(crate) fn settings(
-    given: &ParsedOptions,
+    options: &ParsedOptions,
     old_config: &str,
     console: &mut Console,
 ) -> Result<Settings, Exit> {
-    given.reject_both("--consumer-property", "--command-property")?;
-    given.reject_both(&format!("--{old_config}"), "--command-config")?;
-    warn_old(given, console, "consumer-property", "command-property");
-    warn_old(given, console, old_config, "command-config");
-    let mut settings = Settings::load(given.value("command-config")?.or(given.value(old_config)?))?;
+    options.reject_both("--consumer-property", "--command-property")?;
+    options.reject_both(&format!("--{old_config}"), "--command-config")?;
+    warn_if_deprecated(options, console, "consumer-property", "command-property");
+    warn_if_deprecated(options, console, old_config, "command-config");
+    let mut settings = Settings::load(options.value("command-config")?.or(options.value(old_config)?))?;
     let mut extra = Settings::default();
-    extra.set_all(&given.values("command-property"));
-    extra.set_all(&given.values("consumer-property"));
-    let group = given.value("group")?;
+    extra.set_all(&options.values("command-property"));
+    extra.set_all(&options.values("consumer-property"));
+    let group = options.value("group")?;
     let groups: BTreeSet<&str> =
         [group, settings.get("group.id"), extra.get("group.id")].into_iter().flatten().collect();
     if groups.len() > 1 {
         let groups: Vec<String> = groups.iter().map(|group| format!("'{group}'")).collect();
-        return Err(given.usage(format_args!(
+        return Err(options.usage(format_args!(
             "The group ids provided in different places (directly using '--group', via '--consumer-property', or via \
              '--{old_config}') do not match. Detected group ids: {}",
             groups.join(", ")
@@ -60,35 +60,35 @@ pub(crate) fn settings(
     if let Some(group) = group {
         settings.set("group.id", group);
     }
-    Ok(settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()))
+    Ok(settings.with_servers(options.value("bootstrap-server")?.unwrap_or_default()))
 }
 
 /// Returns the formatter that the options describe.
-pub(crate) fn formatter(given: &ParsedOptions, console: &mut Console) -> Result<Formatter, Exit> {
+pub(crate) fn formatter(options: &ParsedOptions, console: &mut Console) -> Result<Formatter, Exit> {
     const DEFAULT: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
-    if let Some(class) = given
+    if let Some(class) = options
         .value("formatter")?
         .filter(|class| ![DEFAULT, "kafka.tools.DefaultMessageFormatter"].contains(class))
     {
-        return Err(given.usage(format_args!("{class} is only in Kafka's own kafka-console-consumer.sh")));
+        return Err(options.usage(format_args!("{class} is only in Kafka's own kafka-console-consumer.sh")));
     }
-    given.reject_both("--property", "--formatter-property")?;
-    warn_old(given, console, "property", "formatter-property");
-    let mut settings = Settings::load(given.value("formatter-config")?)?;
+    options.reject_both("--property", "--formatter-property")?;
+    warn_if_deprecated(options, console, "property", "formatter-property");
+    let mut settings = Settings::load(options.value("formatter-config")?)?;
     for (option, key) in
         [("key-deserializer", "key.deserializer"), ("value-deserializer", "value.deserializer")]
     {
-        if let Some(class) = given.value(option)?.filter(|class| !class.is_empty()) {
+        if let Some(class) = options.value(option)?.filter(|class| !class.is_empty()) {
             settings.set(key, class);
         }
     }
-    settings.set_all(&given.values("formatter-property"));
-    settings.set_all(&given.values("property"));
+    settings.set_all(&options.values("formatter-property"));
+    settings.set_all(&options.values("property"));
     Ok(Formatter::new(&settings))
 }
 
-fn warn_old(given: &ParsedOptions, console: &mut Console, old: &str, new: &str) {
-    if given.has(old) {
+fn warn_if_deprecated(options: &ParsedOptions, console: &mut Console, old: &str, new: &str) {
+    if options.has(old) {
         console.line(format_args!(
             "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead."
         ));

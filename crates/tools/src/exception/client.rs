@@ -28,7 +28,7 @@ impl From<Error> for Exception {
         let retriable = error.is_retriable();
         let exception = match error {
             Error::Code { message, .. } => Self::from_code(code, message.as_deref()),
-            Error::Failed { action, .. } => failed(action, code),
+            Error::Failed { action, .. } => exception_for_action(action, code),
             Error::UnknownNode { call, .. } | Error::Unreachable { call, .. } => {
                 Self::from_code(code, Some(&format!("Timed out waiting for a node assignment. Call: {call}")))
             }
@@ -66,14 +66,14 @@ impl From<Error> for Exception {
 }
 
 /// Returns the exception for an operation that failed with `code`, with a message that names the operation.
-fn failed(action: Action, code: ErrorCode) -> Exception {
+fn exception_for_action(action: Action, code: ErrorCode) -> Exception {
     let text = match action {
         Action::FindGroup(id) => format!("Group {id} not found."),
         Action::FindTopic(id) => format!("TopicId {id} not found."),
-        Action::Commit(failed) => return not_altered(&failed, code),
+        Action::Commit(failed) => return alter_offsets_error(&failed, code),
         Action::SetStartOffsets(failed) => {
             let failed = java::partition_order(failed, |(at, _)| at);
-            return not_altered(&failed, failed.first().map_or(code, |(_, code)| *code));
+            return alter_offsets_error(&failed, failed.first().map_or(code, |(_, code)| *code));
         }
         Action::ListTransactions(id) => {
             format!("ListTransactions request sent to broker {id} failed with an unexpected exception")
@@ -95,18 +95,18 @@ fn failed(action: Action, code: ErrorCode) -> Exception {
         Action::DescribeProducers { at, .. } => {
             format!("Failed to describe active producers for partition {at} due to unexpected error")
         }
-        Action::Abort(abort) => not_aborted(&abort, code),
+        Action::Abort(abort) => abort_error_message(&abort, code),
     };
     Exception::from_code(code, Some(&text))
 }
 
-fn not_altered(failed: &[(TopicPartition, ErrorCode)], code: ErrorCode) -> Exception {
+fn alter_offsets_error(failed: &[(TopicPartition, ErrorCode)], code: ErrorCode) -> Exception {
     let all = java::join(&failed.iter().map(|(at, _)| at).collect::<Vec<_>>(), ", ");
     let text = format!("Failed altering group offsets for the following partitions: [{all}]");
     Exception::from_code(code, Some(&text))
 }
 
-fn not_aborted(abort: &AbortTransactionSpec, code: ErrorCode) -> String {
+fn abort_error_message(abort: &AbortTransactionSpec, code: ErrorCode) -> String {
     let reason = match code {
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "due to cluster authorization error".to_owned(),
         ErrorCode::INVALID_PRODUCER_EPOCH => "due an invalid producer epoch".to_owned(),

@@ -39,7 +39,7 @@ pub(crate) async fn delete_offsets(
     let mut partitions = Vec::new();
     for &topic in topics {
         match partitions_of(client, topic).await {
-            Ok(found) => partitions.extend(found),
+            Ok(topic_partitions) => partitions.extend(topic_partitions),
             Err(error) if error.code != ErrorCode::NONE => {
                 results.push((TopicPartition::new(topic, -1), Some(error)));
             }
@@ -49,7 +49,7 @@ pub(crate) async fn delete_offsets(
     partitions.shared_sort_by(Ord::cmp);
     partitions.dedup();
     let outcome = client.delete_offsets(group, &partitions).await.map_err(Exception::from);
-    let first = match &outcome {
+    let first_error = match &outcome {
         Err(error) => error.code,
         Ok(codes) => codes.values().copied().find(|code| !code.is_ok()).unwrap_or(ErrorCode::NONE),
     };
@@ -64,7 +64,7 @@ pub(crate) async fn delete_offsets(
     }
     // Kafka's tool sorts by string, so partition 10 comes before partition 2.
     results.shared_sort_by_key(|(at, _)| format!("{}{}", at.topic, at.partition));
-    headline(group, first, console);
+    print_headline(group, first_error, console);
     let mut table = Table::new(results);
     table.column("TOPIC", Width::AtLeast(15), |(at, _)| at.topic.to_string());
     table.column("PARTITION", Width::Fixed(10), |(at, _)| {
@@ -80,15 +80,15 @@ pub(crate) async fn delete_offsets(
 }
 
 /// Prints the outcome for the whole group.
-fn headline(group: &str, first: ErrorCode, console: &mut Console) {
-    match first {
+fn print_headline(group: &str, first_error: ErrorCode, console: &mut Console) {
+    match first_error {
         ErrorCode::NONE => {
             console.line(format_args!("Request succeeded for deleting offsets from group {group}."));
         }
         ErrorCode::INVALID_GROUP_ID
         | ErrorCode::GROUP_ID_NOT_FOUND
         | ErrorCode::GROUP_AUTHORIZATION_FAILED
-        | ErrorCode::NON_EMPTY_GROUP => print_error(console, Exception::from_code(first, None)),
+        | ErrorCode::NON_EMPTY_GROUP => print_error(console, Exception::from_code(first_error, None)),
         ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC
         | ErrorCode::TOPIC_AUTHORIZATION_FAILED
         | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {

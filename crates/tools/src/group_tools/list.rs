@@ -25,14 +25,14 @@ impl GroupType {
     pub(crate) async fn list(
         self,
         client: &Client,
-        given: &ParsedOptions,
+        options: &ParsedOptions,
         console: &mut Console,
     ) -> Result<()> {
-        if !given.has("state") {
+        if !options.has("state") {
             self.all(client).await?.iter().for_each(|group| console.line(&group.id));
             return Ok(());
         }
-        let states = parse_filter_list(given.value("state")?, "state", self.states)?;
+        let states = parse_filter_list(options.value("state")?, "state", self.states)?;
         let mut table = Table::new(self.in_states(client, &states).await?);
         table.column("GROUP", Width::AtLeast(15), |group| group.id.clone());
         table.column("STATE", Width::Unpadded, |group| canonical_name(self.states, &group.state).to_owned());
@@ -46,9 +46,9 @@ impl GroupType {
     }
 
     /// Returns the ids of the groups that `--group` and `--all-groups` select.
-    pub(crate) async fn ids(self, client: &Client, given: &ParsedOptions) -> Result<Vec<String>> {
-        if !given.has("all-groups") {
-            return Ok(given.values("group").into_iter().map(str::to_owned).collect());
+    pub(crate) async fn ids(self, client: &Client, options: &ParsedOptions) -> Result<Vec<String>> {
+        if !options.has("all-groups") {
+            return Ok(options.values("group").into_iter().map(str::to_owned).collect());
         }
         Ok(self.all(client).await?.into_iter().map(|group| group.id).collect())
     }

@@ -29,8 +29,8 @@ pub(super) fn write(
 /// Quotes a field if it is long or contains special characters, as Kafka's tool does.
 fn quoted(text: &str) -> String {
     /// Kafka's tool always quotes fields longer than this, to avoid scanning them for special characters.
-    const CHECKED: usize = 24;
-    match text.chars().count() > CHECKED || text.chars().any(|c| c < '-') {
+    const MAX_UNQUOTED_LEN: usize = 24;
+    match text.chars().count() > MAX_UNQUOTED_LEN || text.chars().any(|c| c < '-') {
         true => format!("\"{}\"", text.replace('"', "\"\"")),
         false => text.to_owned(),
     }

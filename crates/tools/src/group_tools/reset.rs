@@ -30,12 +30,12 @@ pub(crate) const WIDTHS: [Width; 4] =
 /// of the group, topic, partition and offset columns.
 pub(crate) fn show(
     resets: &[(String, Offsets)],
-    given: &ParsedOptions,
+    options: &ParsedOptions,
     widths: [Width; 4],
     console: &mut Console,
 ) {
-    if given.has("export") {
-        console.line(plan::write(resets, given.values("group").len() == 1, ordered));
+    if options.has("export") {
+        console.line(plan::write(resets, options.values("group").len() == 1, ordered));
         return;
     }
     let rows = resets.iter().flat_map(|(id, offsets)| std::iter::repeat(id).zip(ordered(offsets)));
@@ -77,15 +77,15 @@ fn ordered(offsets: &Offsets) -> Vec<(&TopicPartition, i64)> {
 /// `--from-file`.
 pub(crate) async fn selected_partitions(
     client: &Client,
-    given: &ParsedOptions,
+    options: &ParsedOptions,
     option: &str,
 ) -> Result<Vec<TopicPartition>, Exit> {
     let mut partitions = Vec::new();
-    for topic in given.values(option) {
+    for topic in options.values(option) {
         partitions.extend(partitions_of(client, topic).await?);
     }
-    if partitions.is_empty() && !given.has("from-file") {
-        return Err(given.usage("One of the reset scopes should be defined: --all-topics, --topic."));
+    if partitions.is_empty() && !options.has("from-file") {
+        return Err(options.usage("One of the reset scopes should be defined: --all-topics, --topic."));
     }
     Ok(partitions)
 }
@@ -120,7 +120,7 @@ pub(crate) async fn check_partitions(client: &Client, partitions: &[TopicPartiti
         client.describe_topics(&topics, PARTITIONS_PER_RESPONSE).await.map_err(Exception::unchecked)?;
     let leader = |at: &TopicPartition| {
         let topic = topics.iter().find(|topic| *topic.name == *at.topic)?;
-        topic.partitions.iter().find(|partition| partition.index == at.partition).map(|found| found.leader)
+        topic.partitions.iter().find(|partition| partition.index == at.partition).map(|info| info.leader)
     };
     let check = |is_wrong: fn(Option<i32>) -> bool, code: ErrorCode, text: &str| {
         let wrong: Vec<_> = partitions.iter().filter(|at| is_wrong(leader(at))).collect();
@@ -134,7 +134,7 @@ pub(crate) async fn check_partitions(client: &Client, partitions: &[TopicPartiti
 /// An offset reset for one group.
 pub(crate) struct Reset<'a> {
     pub client: &'a Client,
-    pub given: &'a ParsedOptions,
+    pub options: &'a ParsedOptions,
     /// Group id.
     pub id: &'a str,
     pub partitions: &'a [TopicPartition],
@@ -145,7 +145,7 @@ impl Reset<'_> {
     /// Chooses new offsets, and commits them with `--execute`.
     pub(crate) async fn run(mut self) -> Result<Offsets, Exit> {
         let offsets = self.choose().await?;
-        if self.given.has("execute") && !offsets.is_empty() {
+        if self.options.has("execute") && !offsets.is_empty() {
             self.client.commit(self.id, None, &offsets).await?;
         }
         Ok(offsets)
@@ -153,52 +153,53 @@ impl Reset<'_> {
 
     /// Returns the new offsets that the options ask for.
     pub(crate) async fn choose(&mut self) -> Result<Offsets, Exit> {
-        let given = self.given;
-        let Some(scenario) = SCENARIOS.into_iter().find(|scenario| given.has(scenario)) else {
+        let options = self.options;
+        let Some(scenario) = SCENARIOS.into_iter().find(|scenario| options.has(scenario)) else {
             let all = SCENARIOS.map(|scenario| format!("[{scenario}]")).join(", ");
             let text = format!("Option '[reset-offsets]' requires one of the following scenarios: [{all}]");
-            return Err(given.usage(text));
+            return Err(options.usage(text));
         };
         let offsets = match scenario {
             "to-offset" => {
-                let offset: i64 = given.number("to-offset")?.unwrap_or(0);
-                self.within_range(self.partitions.iter().map(|at| (at.clone(), offset)).collect_tree()).await
+                let offset: i64 = options.number("to-offset")?.unwrap_or(0);
+                self.clamp_to_log_range(self.partitions.iter().map(|at| (at.clone(), offset)).collect_tree())
+                    .await
             }
             "shift-by" => self.shifted().await,
             "to-datetime" => {
-                let text = given.value("to-datetime")?.unwrap_or_default();
-                self.since(time::datetime(text).map_err(Exception::wrap_in_runtime_exception)?).await
+                let text = options.value("to-datetime")?.unwrap_or_default();
+                self.offsets_since(time::datetime(text).map_err(Exception::wrap_in_runtime_exception)?).await
             }
             "by-duration" => {
-                let duration = time::duration(given.value("by-duration")?.unwrap_or_default())?;
-                self.since(SystemClock::new().wall().plus(-duration).0).await
+                let duration = time::duration(options.value("by-duration")?.unwrap_or_default())?;
+                self.offsets_since(SystemClock::new().wall().plus(-duration).0).await
             }
-            "to-earliest" => self.at(OffsetSpec::EARLIEST).await,
-            "to-latest" => self.at(OffsetSpec::LATEST).await,
+            "to-earliest" => self.offsets_at(OffsetSpec::EARLIEST).await,
+            "to-latest" => self.offsets_at(OffsetSpec::LATEST).await,
             "to-current" => self.current().await,
-            _ => self.planned().await,
+            _ => self.offsets_from_file().await,
         };
         Ok(offsets?)
     }
 
-    async fn at(&self, spec: OffsetSpec) -> Result<Offsets> {
+    async fn offsets_at(&self, spec: OffsetSpec) -> Result<Offsets> {
         offsets(self.client, self.partitions, spec).await
     }
 
     /// Returns the offset of the first record at or after a timestamp in each partition. If a partition has
     /// no such record, its log end offset is used.
-    async fn since(&mut self, millis: i64) -> Result<Offsets> {
-        let mut found = self.at(OffsetSpec(millis)).await?;
+    async fn offsets_since(&mut self, millis: i64) -> Result<Offsets> {
+        let mut new_offsets = self.offsets_at(OffsetSpec(millis)).await?;
         let without: Vec<TopicPartition> =
-            found.iter().filter(|(_, offset)| **offset < 0).map(|(at, _)| at.clone()).collect();
+            new_offsets.iter().filter(|(_, offset)| **offset < 0).map(|(at, _)| at.clone()).collect();
         for at in &without {
             self.console.line(format_args!(
                 "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.",
                 at.partition, at.topic
             ));
         }
-        found.extend(offsets(self.client, &without, OffsetSpec::LATEST).await?);
-        Ok(found)
+        new_offsets.extend(offsets(self.client, &without, OffsetSpec::LATEST).await?);
+        Ok(new_offsets)
     }
 
     async fn committed(&self) -> Result<Offsets> {
@@ -208,7 +209,7 @@ impl Reset<'_> {
 
     /// Returns the committed offsets moved by `--shift-by`. Fails if a partition has no committed offset.
     async fn shifted(&self) -> Result<Offsets> {
-        let by: i64 = self.given.number("shift-by")?.unwrap_or(0);
+        let by: i64 = self.options.number("shift-by")?.unwrap_or(0);
         let committed = self.committed().await?;
         let shift = |at: &TopicPartition| match committed.get(at) {
             Some(offset) => Ok((at.clone(), offset.saturating_add(by))),
@@ -216,8 +217,8 @@ impl Reset<'_> {
                 "Cannot shift offset for partition {at} since there is no current committed offset"
             ))),
         };
-        let wanted = self.partitions.iter().map(shift).collect::<Result<_, _>>()?;
-        self.within_range(wanted).await
+        let requested = self.partitions.iter().map(shift).collect::<Result<_, _>>()?;
+        self.clamp_to_log_range(requested).await
     }
 
     /// Returns the committed offsets, or the log end offset for partitions without one.
@@ -232,12 +233,12 @@ impl Reset<'_> {
 
     /// Returns the group's offsets from `--from-file`. If the file has none for this group, prints an error
     /// and returns no offsets.
-    async fn planned(&mut self) -> Result<Offsets> {
-        let file = self.given.values("from-file").first().copied().unwrap_or_default();
-        let groups = self.given.values("group");
+    async fn offsets_from_file(&mut self) -> Result<Offsets> {
+        let file = self.options.values("from-file").first().copied().unwrap_or_default();
+        let groups = self.options.values("group");
         let mut plans = plan::read(file, &groups)?;
         match plans.remove(self.id) {
-            Some(wanted) => self.within_range(wanted).await,
+            Some(requested) => self.clamp_to_log_range(requested).await,
             None => {
                 print_error(self.console, format_args!("No reset plan for group {} found", self.id));
                 Ok(Offsets::new())
@@ -246,8 +247,8 @@ impl Reset<'_> {
     }
 
     /// Clamps each offset to the range between the partition's earliest and latest offset.
-    async fn within_range(&self, wanted: Offsets) -> Result<Offsets> {
-        let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
+    async fn clamp_to_log_range(&self, requested: Offsets) -> Result<Offsets> {
+        let partitions: Vec<TopicPartition> = requested.keys().cloned().collect();
         let first = offsets(self.client, &partitions, OffsetSpec::EARLIEST).await?;
         let last = offsets(self.client, &partitions, OffsetSpec::LATEST).await?;
         let clamp = |(at, offset): (TopicPartition, i64)| {
@@ -263,7 +264,7 @@ impl Reset<'_> {
             ));
             (at, limit)
         };
-        Ok(wanted.into_iter().map(clamp).collect_tree())
+        Ok(requested.into_iter().map(clamp).collect_tree())
     }
 }
 

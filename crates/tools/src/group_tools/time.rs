@@ -13,14 +13,14 @@ use crate::{
 /// # Errors
 /// Java's exception for a malformed time.
 pub(super) fn datetime(text: &str) -> Result<i64> {
-    let wrong = |text: String| {
+    let parse_error = |text: String| {
         hints::print_at_exit(
             "Write the time as 2026-01-31T14:30:00.000, which is UTC. A zone may follow: +01:00.",
         );
         Exception::new("java.text.ParseException", text)
     };
     let Some((date, rest)) = text.split_once('T') else {
-        return Err(wrong(
+        return Err(parse_error(
             "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format".into(),
         ));
     };
@@ -40,8 +40,8 @@ pub(super) fn datetime(text: &str) -> Result<i64> {
         let moment = PrimitiveDateTime::new(date, time).assume_offset(offset(&rest[zone..])?);
         i64::try_from(moment.unix_timestamp_nanos() / 1_000_000).ok()
     };
-    let shown = if zone == rest.len() { format!("{text}Z") } else { text.into() };
-    parsed().ok_or_else(|| wrong(format!("Unparseable date: \"{shown}\"")))
+    let with_zone = if zone == rest.len() { format!("{text}Z") } else { text.into() };
+    parsed().ok_or_else(|| parse_error(format!("Unparseable date: \"{with_zone}\"")))
 }
 
 /// Parses a time zone offset. An empty string means UTC.

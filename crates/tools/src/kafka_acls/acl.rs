@@ -63,8 +63,8 @@ pub(super) fn operation_name(operation: i8) -> &'static str {
 }
 
 /// Returns the name of a pattern type, such as `LITERAL`.
-pub(super) fn pattern_type_name(matching: i8) -> &'static str {
-    PATTERN_TYPES.iter().find(|(code, _)| *code == matching).map_or("UNKNOWN", |(_, name)| name)
+pub(super) fn pattern_type_name(pattern_type: i8) -> &'static str {
+    PATTERN_TYPES.iter().find(|(code, _)| *code == pattern_type).map_or("UNKNOWN", |(_, name)| name)
 }
 
 /// Formats entries one per line, each indented by a tab.
@@ -75,8 +75,8 @@ pub(super) fn show_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> 
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = kind_name(self.kind);
-        let matching = pattern_type_name(self.pattern_type);
-        write!(f, "ResourcePattern(resourceType={kind}, name={}, patternType={matching})", self.name)
+        let pattern_type = pattern_type_name(self.pattern_type);
+        write!(f, "ResourcePattern(resourceType={kind}, name={}, patternType={pattern_type})", self.name)
     }
 }
 

@@ -23,8 +23,8 @@ const RESOURCES: [(&str, ResourceKind); 5] = [
 ///
 /// # Errors
 /// The value is not a pattern type.
-pub(super) fn pattern_type(given: &ParsedOptions) -> Result<i8> {
-    let Some(text) = given.value("resource-pattern-type")? else { return Ok(LITERAL) };
+pub(super) fn pattern_type(options: &ParsedOptions) -> Result<i8> {
+    let Some(text) = options.value("resource-pattern-type")? else { return Ok(LITERAL) };
     let found = PATTERN_TYPES.iter().find(|(_, name)| name.eq_ignore_ascii_case(text));
     found.map(|(code, _)| *code).ok_or_else(|| {
         let text = format!("Cannot parse argument '{text}' of option resource-pattern-type");
@@ -40,17 +40,17 @@ fn cluster() -> Pattern {
 ///
 /// # Errors
 /// The pattern type is unknown.
-pub(super) fn patterns(given: &ParsedOptions) -> Result<BTreeSet<Pattern>> {
-    let pattern_type = pattern_type(given)?;
+pub(super) fn patterns(options: &ParsedOptions) -> Result<BTreeSet<Pattern>> {
+    let pattern_type = pattern_type(options)?;
     let mut patterns = BTreeSet::new();
     for (option, kind) in RESOURCES {
-        for name in given.values(option) {
+        for name in options.values(option) {
             // Kafka's tool trims all names except transactional ids.
             let name = if kind == ResourceKind::TransactionalId { name } else { name.trim() };
             patterns.insert(Pattern { kind: kind as i8, name: name.into(), pattern_type });
         }
     }
-    if pattern_type == LITERAL && (given.has("cluster") || given.has("idempotent")) {
+    if pattern_type == LITERAL && (options.has("cluster") || options.has("idempotent")) {
         patterns.insert(cluster());
     }
     Ok(patterns)
@@ -60,29 +60,29 @@ pub(super) fn patterns(given: &ParsedOptions) -> Result<BTreeSet<Pattern>> {
 ///
 /// # Errors
 /// No resource is given, a principal is malformed, or an operation is not supported by its resource type.
-pub(super) fn acls(given: &ParsedOptions) -> Result<Acls, Exit> {
-    let mut patterns = patterns(given)?;
+pub(super) fn acls(options: &ParsedOptions) -> Result<Acls, Exit> {
+    let mut patterns = patterns(options)?;
     if patterns.is_empty() {
-        return Err(given.usage(
+        return Err(options.usage(
             "You must provide at least one resource: --topic <topic> or --cluster or --group <group> or \
              --delegation-token <Delegation Token ID>",
         ));
     }
-    if given.has("idempotent") {
+    if options.has("idempotent") {
         patterns.insert(cluster());
     }
     let mut acls = Acls::new();
     for pattern in patterns {
-        let operations = operations(given, pattern.kind);
+        let operations = operations(options, pattern.kind);
         if operations.is_empty() {
             continue;
         }
-        let entries = entries(given, &operations)?;
+        let entries = entries(options, &operations)?;
         let supported = supported(pattern.kind);
         if entries.iter().any(|entry| !supported.contains(&entry.operation)) {
             let names = supported.into_iter().map(operation_name).collect::<Vec<_>>().join(", ");
             let kind = kind_name(pattern.kind);
-            return Err(given.usage(format_args!("ResourceType {kind} only supports operations [{names}]")));
+            return Err(options.usage(format_args!("ResourceType {kind} only supports operations [{names}]")));
         }
         acls.insert(pattern, entries);
     }
@@ -91,7 +91,7 @@ pub(super) fn acls(given: &ParsedOptions) -> Result<Acls, Exit> {
 
 /// Returns the operations that the options select for a resource type. With `--producer` or `--consumer`, the
 /// result is empty for resource types that these roles do not need.
-fn operations(given: &ParsedOptions, kind: i8) -> Vec<i8> {
+fn operations(options: &ParsedOptions, kind: i8) -> Vec<i8> {
     use Operation::{Create, Describe, IdempotentWrite, Read, Write};
     const ROLES: [(&str, ResourceKind, &[Operation]); 5] = [
         ("producer", ResourceKind::Topic, &[Write, Describe, Create]),
@@ -100,12 +100,12 @@ fn operations(given: &ParsedOptions, kind: i8) -> Vec<i8> {
         ("consumer", ResourceKind::Topic, &[Read, Describe]),
         ("consumer", ResourceKind::Group, &[Read]),
     ];
-    if given.has("producer") || given.has("consumer") {
-        let roles = ROLES.iter().filter(|(role, of, _)| given.has(role) && *of as i8 == kind);
+    if options.has("producer") || options.has("consumer") {
+        let roles = ROLES.iter().filter(|(role, of, _)| options.has(role) && *of as i8 == kind);
         return roles.flat_map(|role| role.2).map(|operation| *operation as i8).collect();
     }
-    if given.has("operation") {
-        given.values("operation").into_iter().map(operation).collect()
+    if options.has("operation") {
+        options.values("operation").into_iter().map(operation).collect()
     } else {
         vec![ALL]
     }
@@ -113,8 +113,8 @@ fn operations(given: &ParsedOptions, kind: i8) -> Vec<i8> {
 
 /// Returns the protocol code of an operation such as `ClusterAction`, or 0 for an unknown name.
 fn operation(name: &str) -> i8 {
-    let mut known = Operation::ALL.into_iter().map(|operation| operation as i8).chain([ALL]);
-    known.find(|code| operation_name(*code).replace('_', "").eq_ignore_ascii_case(name.trim())).unwrap_or(0)
+    let mut codes = Operation::ALL.into_iter().map(|operation| operation as i8).chain([ALL]);
+    codes.find(|code| operation_name(*code).replace('_', "").eq_ignore_ascii_case(name.trim())).unwrap_or(0)
 }
 
 /// Returns the operations that a resource type supports.
@@ -150,13 +150,13 @@ fn supported(kind: i8) -> Vec<i8> {
 }
 
 /// Returns an entry for each principal, host and operation.
-fn entries(given: &ParsedOptions, operations: &[i8]) -> Result<BTreeSet<Entry>> {
+fn entries(options: &ParsedOptions, operations: &[i8]) -> Result<BTreeSet<Entry>> {
     let mut entries = BTreeSet::new();
     for (permission, principals, hosts) in
         [(ALLOW, "allow-principal", "allow-host"), (DENY, "deny-principal", "deny-host")]
     {
-        let hosts = if given.has(hosts) { given.values(hosts) } else { vec!["*"] };
-        for principal in given.principals(principals)? {
+        let hosts = if options.has(hosts) { options.values(hosts) } else { vec!["*"] };
+        for principal in options.principals(principals)? {
             for host in &hosts {
                 entries.extend(operations.iter().map(|&operation| Entry {
                     principal: principal.to_string(),

@@ -15,10 +15,10 @@ use crate::{
 pub(super) async fn describe(client: &Client, filter: Option<&Pattern>) -> Result<Acls> {
     let filter = filter.map(|filter| (filter.kind, filter.name.as_str(), filter.pattern_type));
     let mut acls = Acls::new();
-    for found in client.acls(filter).await.map_err(Exception::from_future)? {
-        let name = found.resource_name.to_string();
-        let pattern = Pattern { kind: found.resource_type, name, pattern_type: found.pattern_type };
-        acls.entry(pattern).or_default().extend(found.acls.iter().map(|acl| Entry {
+    for resource in client.acls(filter).await.map_err(Exception::from_future)? {
+        let name = resource.resource_name.to_string();
+        let pattern = Pattern { kind: resource.resource_type, name, pattern_type: resource.pattern_type };
+        acls.entry(pattern).or_default().extend(resource.acls.iter().map(|acl| Entry {
             principal: acl.principal.to_string(),
             host: acl.host.to_string(),
             operation: acl.operation,

@@ -35,15 +35,15 @@ impl MirrorCommand<'_> {
         self.alter(change(values, source.cluster_id.clone())).await?;
         let topics = count(source.topics.len(), "topic");
         let partitions = count(source.partitions().count(), "partition");
-        self.say(format!(
+        self.print_line(format!(
             "The mirror {} selects {topics} with {partitions} of cluster {}.",
             self.name, source.cluster_id
         ));
         let notes = self.copy_topics().await?.notes;
         if !notes.iter().any(|note| note.is_error) {
-            self.say("Follow it with --describe --watch, and cut over with --stop --drain.");
+            self.print_line("Follow it with --describe --watch, and cut over with --stop --drain.");
         }
-        Ok(self.say_problems(&Status { notes, ..Status::default() }))
+        Ok(self.print_problems(&Status { notes, ..Status::default() }))
     }
 
     /// Asks the broker with the lowest id to copy the source's topics, configs and ACLs now. Retries on
@@ -64,26 +64,26 @@ impl MirrorCommand<'_> {
         verb: &str,
         change: fn(Vec<String>) -> MirrorChange,
     ) -> Result<bool> {
-        let mut chosen = self.chosen().await?;
+        let mut chosen = self.describe_selected().await?;
         chosen.topics.retain(|_, topic| topic.state().follows_source());
         let changed = self.alter_mirror_topics(&chosen, &change).await?;
-        self.say(format!("{verb} {}.", count(changed, "topic")));
+        self.print_line(format!("{verb} {}.", count(changed, "topic")));
         Ok(true)
     }
 
     pub(super) async fn delete(&mut self) -> Result<bool> {
         self.alter(MirrorChange::Delete).await?;
-        self.say(format!("Deleted the mirror {}. Its topics, offsets and ACLs stay.", self.name));
+        self.print_line(format!("Deleted the mirror {}. Its topics, offsets and ACLs stay.", self.name));
         Ok(true)
     }
 
     /// Turns existing writable topics into read-only mirror topics (`--start`), and waits until their leaders
     /// have compared them with the source.
     pub(super) async fn start(&mut self) -> Result<bool> {
-        let found = self.query(Action::CopyTopics).await?;
-        let names = Vec::from_iter(found.writable);
-        if names.is_empty() && !found.topics.values().any(|topic| topic.state().precedes_cutover()) {
-            let reason = found.notes.first().map(|note| note.text.as_str());
+        let status = self.query(Action::CopyTopics).await?;
+        let names = Vec::from_iter(status.writable);
+        if names.is_empty() && !status.topics.values().any(|topic| topic.state().precedes_cutover()) {
+            let reason = status.notes.first().map(|note| note.text.as_str());
             bail!(
                 "{}",
                 reason.unwrap_or(
@@ -91,42 +91,42 @@ impl MirrorCommand<'_> {
                 )
             );
         }
-        if names.is_empty() && found.topics.values().any(|topic| topic.state() == MirrorState::Paused) {
+        if names.is_empty() && status.topics.values().any(|topic| topic.state() == MirrorState::Paused) {
             bail!("these topics are already mirror topics. Use --resume for the paused ones");
         }
         for names in names.chunks(MAX_TOPICS_PER_START) {
             self.alter(MirrorChange::Start(names.to_vec())).await?;
         }
-        self.say(format!(
+        self.print_line(format!(
             "Made {} read-only. The leaders compare them with the source.",
             count(names.len(), "topic")
         ));
         self.copy_topics().await?;
         // Unlike `--recover`, this command has not repaired any failure.
-        self.say_outcome(&|_| false).await
+        self.wait_and_print_problems(&|_| false).await
     }
 
     /// Repairs the failed partitions to which `--truncate` or `--skip` applies. Both can lose records, so the
     /// tool sends a [`Consent`] for each partition, which names the offsets that the operator agrees to lose.
     pub(super) async fn recover(&mut self, truncates: bool, skips: bool) -> Result<bool> {
-        let status = self.chosen().await?;
-        let given = |problem: &MirrorProblem| match problem.consent_to_truncate() {
+        let status = self.describe_selected().await?;
+        let consent_for = |problem: &MirrorProblem| match problem.consent_to_truncate() {
             Some(consent) if truncates => Some(consent),
             _ if skips => problem.consent_to_skip(),
             _ => None,
         };
         let consents = status.partitions().filter_map(|(topic, _, index, partition)| {
-            Some((topic.to_owned(), index, given(partition?.problem.as_ref()?)?))
+            Some((topic.to_owned(), index, consent_for(partition?.problem.as_ref()?)?))
         });
         let consents: Vec<_> = consents.collect();
         if consents.is_empty() {
-            self.say("Nothing was changed, because these options apply to no failed partition.");
-            return Ok(self.say_problems(&status));
+            self.print_line("Nothing was changed, because these options apply to no failed partition.");
+            return Ok(self.print_problems(&status));
         }
         for consents in consents.chunks(MAX_PARTITIONS) {
             self.apply_consents(consents).await?;
         }
-        self.say_outcome(&|problem| given(problem).is_some()).await
+        self.wait_and_print_problems(&|problem| consent_for(problem).is_some()).await
     }
 
     async fn apply_consents(&mut self, consents: &[(String, i32, Consent)]) -> Result<()> {
@@ -141,7 +141,7 @@ impl MirrorCommand<'_> {
         }
         self.alter(MirrorChange::Recover(consents.to_vec())).await?;
         for (topic, index, consent) in consents {
-            self.say(match consent {
+            self.print_line(match consent {
                 Consent::Truncate { offset, .. } => format!(
                     "{topic}-{index}: the records from offset {offset} on go to {topic}-{index}.*-stray \
                      in the leader's log directory."
@@ -156,14 +156,14 @@ impl MirrorCommand<'_> {
 
     /// Waits for the comparison with the source, and prints the remaining problems. `is_fixed` returns true
     /// for failures that this command has just repaired, and that are therefore about to disappear.
-    async fn say_outcome(&mut self, is_fixed: &dyn Fn(&MirrorProblem) -> bool) -> Result<bool> {
+    async fn wait_and_print_problems(&mut self, is_fixed: &dyn Fn(&MirrorProblem) -> bool) -> Result<bool> {
         let is_compared = self.wait_until_compared(is_fixed).await?;
         // Configs and new partitions could not be copied before the comparison, so copy them now.
         self.query(Action::CopyTopics).await?;
         if is_compared {
             self.wait_until_compared(is_fixed).await?;
         }
-        Ok(self.say_problems(&self.query(Action::Describe).await?))
+        Ok(self.print_problems(&self.query(Action::Describe).await?))
     }
 
     /// Waits until every partition is either being mirrored or has failed. Returns false on timeout.
@@ -179,8 +179,10 @@ impl MirrorCommand<'_> {
             {
                 self.query(Action::CopyTopics).await?;
             }
-            let lasts = |problem: &MirrorProblem| problem.is_failure() && !is_fixed(problem);
-            if status.partitions().all(|(.., it)| it.is_some_and(|it| it.problem.as_ref().is_none_or(lasts)))
+            let is_persistent = |problem: &MirrorProblem| problem.is_failure() && !is_fixed(problem);
+            if status
+                .partitions()
+                .all(|(.., it)| it.is_some_and(|it| it.problem.as_ref().is_none_or(is_persistent)))
             {
                 return Ok(true);
             }

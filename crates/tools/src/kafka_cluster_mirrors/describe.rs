@@ -38,8 +38,11 @@ impl MirrorCommand<'_> {
     /// Prints the named mirror, or all mirrors. With `watches`, it first shows the progress until no
     /// partition that can catch up is behind. Returns true if the mirrors are healthy.
     pub(super) async fn describe(&mut self, only_failed: bool, watches: bool) -> Result<bool> {
-        let mut mirrors =
-            if self.name.is_empty() { self.describe_all().await? } else { vec![self.chosen().await?] };
+        let mut mirrors = if self.name.is_empty() {
+            self.describe_all().await?
+        } else {
+            vec![self.describe_selected().await?]
+        };
         let mut meter = ProgressMeter::new();
         while watches && let Some(reason) = mirrors.iter().find_map(first_behind) {
             meter.show(&mirrors, &reason);
@@ -50,11 +53,11 @@ impl MirrorCommand<'_> {
         if self.is_json {
             self.print_json(&mirrors, only_failed);
         } else if mirrors.is_empty() {
-            self.say("This cluster has no mirror. Use --create to create one.");
+            self.print_line("This cluster has no mirror. Use --create to create one.");
         } else {
             for mirror in &mirrors {
                 self.print_tables(mirror, only_failed);
-                self.say_problems(mirror);
+                self.print_problems(mirror);
             }
         }
         Ok(mirrors.iter().all(is_healthy))
@@ -87,7 +90,7 @@ impl MirrorCommand<'_> {
 
     /// Prints each problem once, with the affected partitions, followed by the mirror's notes. Returns true
     /// if the mirror is healthy.
-    pub(super) fn say_problems(&mut self, mirror: &Status) -> bool {
+    pub(super) fn print_problems(&mut self, mirror: &Status) -> bool {
         let mut causes = BTreeMap::<String, FirstFew>::new();
         for PartitionRow { topic, index, reason, .. } in mirror.rows() {
             if let Some(reason) = reason {
@@ -95,10 +98,10 @@ impl MirrorCommand<'_> {
             }
         }
         for (reason, partitions) in &causes {
-            self.say(format_args!("{partitions}: {reason}"));
+            self.print_line(format_args!("{partitions}: {reason}"));
         }
         for note in mirror.notes.iter().filter(|note| !causes.contains_key(&note.text)) {
-            self.say(format_args!("{}: {}", if note.is_error { "error" } else { "note" }, note.text));
+            self.print_line(format_args!("{}: {}", if note.is_error { "error" } else { "note" }, note.text));
         }
         is_healthy(mirror)
     }

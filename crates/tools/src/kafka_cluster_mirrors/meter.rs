@@ -15,7 +15,7 @@ const LINE_MS: i64 = 5_000;
 pub(super) struct ProgressMeter {
     clock: SystemClock,
     bar: ProgressBar,
-    printed: Millis,
+    last_printed_at: Millis,
     /// The highest lag so far and when it was seen, which are used to estimate the remaining time.
     peak: (i64, Millis),
 }
@@ -27,7 +27,7 @@ impl ProgressMeter {
         Self {
             clock,
             bar: ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear),
-            printed: now,
+            last_printed_at: now,
             peak: (0, now),
         }
     }
@@ -40,9 +40,9 @@ impl ProgressMeter {
     /// shows `reason` instead.
     pub(super) fn show(&mut self, mirrors: &[Status], reason: &str) {
         let now = self.now();
-        let copies =
+        let mirrored =
             mirrors.iter().flat_map(Status::partitions).filter(|(_, state, ..)| state.precedes_cutover());
-        let lag = copies.filter_map(|(.., partition)| partition?.lag).fold(0, i64::saturating_add);
+        let lag = mirrored.filter_map(|(.., partition)| partition?.lag).fold(0, i64::saturating_add);
         self.peak = self.peak.max((lag, now));
         let (peak, since) = self.peak;
         // Extrapolate from the rate at which the lag has fallen since its peak. At the peak itself, the
@@ -53,8 +53,8 @@ impl ProgressMeter {
             Ok(left) => format!("{lag} records to copy, about {} left", HumanDuration(left)),
             Err(_) => format!("{lag} records to copy, and the lag is not shrinking yet"),
         };
-        if self.bar.is_hidden() && now.since(self.printed) >= LINE_MS {
-            self.printed = now;
+        if self.bar.is_hidden() && now.since(self.last_printed_at) >= LINE_MS {
+            self.last_printed_at = now;
             console::error(&format!("{text}\n"));
         }
         self.bar.set_message(text);

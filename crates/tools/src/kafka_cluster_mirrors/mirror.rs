@@ -27,7 +27,7 @@ pub(super) struct MirrorCommand<'a> {
 
 impl MirrorCommand<'_> {
     /// Prints a human-readable line. With `--json`, it goes to standard error.
-    pub(super) fn say(&mut self, text: impl Display) {
+    pub(super) fn print_line(&mut self, text: impl Display) {
         if self.is_json {
             return console::error(&format!("{text}\n"));
         }
@@ -45,8 +45,8 @@ impl MirrorCommand<'_> {
         }
         let mut mirrors = BTreeMap::<String, Status>::new();
         let mut errors = Vec::new();
-        for (id, answer) in requests::ask(&self.client, &brokers, &self.name, action).await {
-            let reports = answer.map_err(|error| errors.push(format!("broker {id}: {}", explain(&error))));
+        for (id, response) in requests::query_brokers(&self.client, &brokers, &self.name, action).await {
+            let reports = response.map_err(|error| errors.push(format!("broker {id}: {}", explain(&error))));
             for report in reports.unwrap_or_default() {
                 mirrors.entry(report.name.clone()).or_default().merge(report);
             }
@@ -74,7 +74,7 @@ impl MirrorCommand<'_> {
     }
 
     /// Returns the state of the chosen topics. Fails if `--topics` matches none.
-    pub(super) async fn chosen(&self) -> Result<Status> {
+    pub(super) async fn describe_selected(&self) -> Result<Status> {
         let status = self.query(Action::Describe).await?;
         if self.topics.is_some() && status.topics.is_empty() {
             bail!("--topics matches no topic of the mirror {}. See --describe", self.name);
@@ -95,11 +95,11 @@ impl MirrorCommand<'_> {
         status: &Status,
         change: &dyn Fn(Vec<String>) -> MirrorChange,
     ) -> Result<usize> {
-        let copies: Vec<_> =
+        let mirror_topics: Vec<_> =
             status.topics.iter().filter(|(_, topic)| topic.state().precedes_cutover()).collect();
         let mut names = Vec::new();
         let mut partitions = 0;
-        for (name, topic) in &copies {
+        for (name, topic) in &mirror_topics {
             if partitions >= MAX_PARTITIONS {
                 self.alter(change(std::mem::take(&mut names))).await?;
                 partitions = 0;
@@ -107,6 +107,6 @@ impl MirrorCommand<'_> {
             names.push((*name).clone());
             partitions += topic.partitions.len();
         }
-        self.alter(change(names)).await.map(|()| copies.len())
+        self.alter(change(names)).await.map(|()| mirror_topics.len())
     }
 }

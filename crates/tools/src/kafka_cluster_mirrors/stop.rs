@@ -25,7 +25,7 @@ impl MirrorCommand<'_> {
     pub(super) async fn stop(&mut self, is_planned: bool, timeout_s: u32) -> Result<bool> {
         let mut meter = ProgressMeter::new();
         let deadline = meter.now().plus(i64::from(timeout_s) * 1000);
-        let mut status = self.chosen().await?;
+        let mut status = self.describe_selected().await?;
         // This request changes nothing, but reveals a missing permission before the long wait.
         self.alter(MirrorChange::Resume(Vec::new())).await?;
         // Repeat until every topic has stopped, because new topics can join the mirror until then, and
@@ -38,7 +38,7 @@ impl MirrorCommand<'_> {
                 self.alter_mirror_topics(&status, &MirrorChange::Stop).await?;
             }
             for local in status.groups.iter().filter(|it| it.state == GroupState::Local) {
-                self.say(format!(
+                self.print_line(format!(
                     "Group {:?} keeps the offsets in {} that it has in this cluster.",
                     local.group, local.topic
                 ));
@@ -53,15 +53,15 @@ impl MirrorCommand<'_> {
             }
         }
         drop(meter);
-        self.say(format!(
+        self.print_line(format!(
             "Cut over {}. Clients can write to this cluster now.",
             count(status.topics.len(), "topic")
         ));
         if is_planned {
             status = self.query(Action::CompareEndOffsets).await.unwrap_or(status);
         }
-        let is_exact = self.say_losses(&status, is_planned);
-        Ok(is_exact || !is_planned)
+        let is_lossless = self.print_losses(&status, is_planned);
+        Ok(is_lossless || !is_planned)
     }
 
     /// Waits until the mirror has copied everything from the source. Returns the status of the drained
@@ -70,14 +70,14 @@ impl MirrorCommand<'_> {
         let mut drain = Drain::default();
         loop {
             let began = meter.now();
-            let (logs, verdict) = match self.round().await {
+            let (logs, drained) = match self.run_drain_round().await {
                 Ok(round) => {
-                    let verdict = drain.evaluate(&round, began, meter.now());
-                    (Status { groups: round.offsets.groups, ..round.logs }, verdict)
+                    let drained = drain.evaluate(&round, began, meter.now());
+                    (Status { groups: round.offsets.groups, ..round.logs }, drained)
                 }
                 Err(error) => (Status::default(), Err(error.to_string())),
             };
-            let Err(reason) = verdict else { return Ok(logs) };
+            let Err(reason) = drained else { return Ok(logs) };
             if meter.now() >= deadline {
                 bail!("timed out, and the topics are still mirror topics: {reason}\n{IF_LOST}");
             }
@@ -88,7 +88,7 @@ impl MirrorCommand<'_> {
 
     /// Runs one round of polling: makes the brokers copy topics and group offsets, and then compare their end
     /// offsets with the source. [`Drain`] decides from successive rounds whether the source is idle.
-    async fn round(&self) -> Result<DrainRound> {
+    async fn run_drain_round(&self) -> Result<DrainRound> {
         let topics = self.query(Action::CopyTopics).await?;
         // Fail early, because each further query would also wait for the unreachable source.
         if let Some(note) = topics.notes.iter().find(|note| note.is_error && note.topic.is_none()) {
@@ -109,7 +109,7 @@ impl MirrorCommand<'_> {
         meter: &mut ProgressMeter,
         deadline: Millis,
     ) -> Result<Status> {
-        let noticed = meter.now().plus(PROPAGATION_MS);
+        let propagated_at = meter.now().plus(PROPAGATION_MS);
         loop {
             sleep(POLL).await;
             let reason = match self.query(Action::Describe).await {
@@ -117,7 +117,7 @@ impl MirrorCommand<'_> {
                     let waiting = status.topics.iter().filter(|(name, topic)| {
                         topic.state() != MirrorState::Stopped && stopped.topics.contains_key(*name)
                     });
-                    let is_canceled = (noticed..deadline).contains(&meter.now())
+                    let is_canceled = (propagated_at..deadline).contains(&meter.now())
                         && waiting.clone().any(|(_, topic)| topic.state().follows_source());
                     let waiting = few(waiting.map(|(name, _)| name));
                     if waiting.count() == 0 || is_canceled {
@@ -137,36 +137,36 @@ impl MirrorCommand<'_> {
     }
 
     /// Prints what may be lost. Returns true if no loss is known.
-    fn say_losses(&mut self, status: &Status, is_planned: bool) -> bool {
-        let mut is_exact = true;
-        let mut unseen = FirstFew::default();
+    fn print_losses(&mut self, status: &Status, is_planned: bool) -> bool {
+        let mut is_lossless = true;
+        let mut unknown_loss = FirstFew::default();
         let mut oldest_ms = None;
         for (topic, _, index, partition) in status.partitions() {
             let partition = partition.cloned().unwrap_or_default();
             oldest_ms = oldest_ms.max(partition.source_age_ms);
             if partition.source_offset.is_none() {
-                unseen.push(format_args!("{topic}-{index}"));
+                unknown_loss.push(format_args!("{topic}-{index}"));
             }
             for loss in known_losses(&partition) {
-                is_exact = false;
-                self.say(format!("{topic}-{index}: {loss}."));
+                is_lossless = false;
+                self.print_line(format!("{topic}-{index}: {loss}."));
             }
         }
         if !is_planned {
             if let Some(ms) = oldest_ms {
-                self.say(format!(
+                self.print_line(format!(
                     "Records that the source received in the last {} s may be missing.",
                     ms / 1000 + 1
                 ));
             }
-            if unseen.count() > 0 {
-                self.say(format!(
-                    "The loss is unknown for {unseen}: the current leaders have not reached the source."
+            if unknown_loss.count() > 0 {
+                self.print_line(format!(
+                    "The loss is unknown for {unknown_loss}: the current leaders have not reached the source."
                 ));
             }
-            self.say("Groups continue at their last copied offsets, and may repeat records.");
+            self.print_line("Groups continue at their last copied offsets, and may repeat records.");
         }
-        is_exact
+        is_lossless
     }
 }
 

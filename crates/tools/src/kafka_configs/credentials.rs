@@ -93,11 +93,11 @@ pub(super) async fn alter(client: &Client, user: &str, changes: &Changes) -> Res
 
 /// Returns the iterations and the password of a value.
 fn parse<'a>(name: &str, value: &'a str) -> Result<(i32, &'a str)> {
-    let found = VALUE.captures(value).ok_or_else(|| {
+    let captures = VALUE.captures(value).ok_or_else(|| {
         let name = name.replace('-', "_");
         Exception::illegal_argument(format!("Invalid credential property {name}={value}"))
     })?;
-    let iterations = match found.get(1).map(|number| number.as_str()) {
+    let iterations = match captures.get(1).map(|number| number.as_str()) {
         None | Some("-1") => MIN_ITERATIONS,
         Some(number) => crate::java::parse_int(number)?,
     };
@@ -106,7 +106,7 @@ fn parse<'a>(name: &str, value: &'a str) -> Result<(i32, &'a str)> {
             "Iterations {iterations} is less than the minimum {MIN_ITERATIONS} required for {name}"
         )));
     }
-    Ok((iterations, found.get(2).map_or("", |password| password.as_str())))
+    Ok((iterations, captures.get(2).map_or("", |password| password.as_str())))
 }
 
 #[cfg(test)]

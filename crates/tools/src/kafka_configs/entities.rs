@@ -46,24 +46,24 @@ pub(super) fn singular(kind: &str) -> &str {
 
 impl Entities {
     /// Reads and checks the options for entities and servers.
-    pub(super) fn new(given: &ParsedOptions) -> Result<Self> {
+    pub(super) fn new(options: &ParsedOptions) -> Result<Self> {
         let refuse = |text: String| Err(Exception::illegal_argument(text));
-        let mut kinds = given.values("entity-type");
-        let short = || NAMED.iter().chain(&DEFAULTS).filter(|(option, _)| given.has(option));
-        kinds.extend(short().map(|(_, kind)| *kind));
-        let twice: Vec<&str> = kinds
+        let mut kinds = options.values("entity-type");
+        let shorthand_options = || NAMED.iter().chain(&DEFAULTS).filter(|(option, _)| options.has(option));
+        kinds.extend(shorthand_options().map(|(_, kind)| *kind));
+        let duplicates: Vec<&str> = kinds
             .iter()
             .enumerate()
             .filter(|(at, kind)| kinds[..*at].contains(kind))
             .map(|(_, kind)| *kind)
             .collect();
-        if !twice.is_empty() {
-            return refuse(format!("Duplicate entity type(s) specified: {}", twice.join(",")));
+        if !duplicates.is_empty() {
+            return refuse(format!("Duplicate entity type(s) specified: {}", duplicates.join(",")));
         }
-        if !given.has("bootstrap-server") && !given.has("bootstrap-controller") {
+        if !options.has("bootstrap-server") && !options.has("bootstrap-controller") {
             return refuse("Either --bootstrap-server or --bootstrap-controller must be specified.".into());
         }
-        let mut known = Vec::new();
+        let mut valid_kinds = Vec::new();
         for kind in &kinds {
             let Some(found) = KINDS.iter().find(|one| *one == kind) else {
                 let all = KINDS.join(", ");
@@ -72,33 +72,34 @@ impl Entities {
                      --bootstrap-controller argument"
                 ));
             };
-            known.push(*found);
+            valid_kinds.push(*found);
         }
-        let kinds = known;
+        let kinds = valid_kinds;
         if kinds.is_empty() {
             return refuse("At least one entity type must be specified".into());
         }
         if kinds.len() > 1 && !(kinds.len() == 2 && kinds.contains(&"users") && kinds.contains(&"clients")) {
             return refuse("Only 'users' and 'clients' entity types may be specified together".into());
         }
-        let long = ["entity-name", "entity-type", "entity-default"].iter().any(|option| given.has(option));
-        if long && short().next().is_some() {
+        let has_entity_options =
+            ["entity-name", "entity-type", "entity-default"].iter().any(|option| options.has(option));
+        if has_entity_options && shorthand_options().next().is_some() {
             return refuse(
                 "--entity-{type,name,default} should not be used in conjunction with specific entity flags"
                     .into(),
             );
         }
-        if given.has("bootstrap-server") && given.has("bootstrap-controller") {
+        if options.has("bootstrap-server") && options.has("bootstrap-controller") {
             return refuse(
                 "Only one of --bootstrap-server or --bootstrap-controller can be specified".into(),
             );
         }
-        let entities = Self { names: names(given)?, kinds };
+        let entities = Self { names: names(options)?, kinds };
         entities.check_names()?;
-        if given.has("describe") {
-            entities.check_describe(given)?
+        if options.has("describe") {
+            entities.check_describe(options)?
         } else {
-            entities.check_alter(given)?
+            entities.check_alter(options)?
         }
         Ok(entities)
     }
@@ -114,22 +115,22 @@ impl Entities {
     fn check_names(&self) -> Result<()> {
         let kind = self.kinds[0];
         for name in self.names.iter().filter(|name| !name.is_empty()) {
-            let wrong = match kind {
+            let expected = match kind {
                 "brokers" | "broker-loggers" if name.parse::<i32>().is_err() => "integer broker id",
                 "ips" if std::net::ToSocketAddrs::to_socket_addrs(&(name.as_str(), 0)).is_err() => {
                     "IP or resolvable host"
                 }
                 _ => continue,
             };
-            let text = format!("The entity name for {kind} must be a valid {wrong}, but it is: {name}");
+            let text = format!("The entity name for {kind} must be a valid {expected}, but it is: {name}");
             return Err(Exception::illegal_argument(text));
         }
         Ok(())
     }
 
-    fn check_describe(&self, given: &ParsedOptions) -> Result<()> {
+    fn check_describe(&self, options: &ParsedOptions) -> Result<()> {
         let kinds = self.kinds.join(",");
-        if given.has("entity-default") && !self.is_any(&["users", "clients", "brokers", "ips"]) {
+        if options.has("entity-default") && !self.is_any(&["users", "clients", "brokers", "ips"]) {
             let text = format!("--entity-default must not be specified with --describe of {kinds}");
             return Err(Exception::illegal_argument(text));
         }
@@ -140,16 +141,16 @@ impl Entities {
         Ok(())
     }
 
-    fn check_alter(&self, given: &ParsedOptions) -> Result<()> {
-        let wrong = if self.is_any(&["users", "clients", "brokers", "ips"]) {
+    fn check_alter(&self, options: &ParsedOptions) -> Result<()> {
+        let message = if self.is_any(&["users", "clients", "brokers", "ips"]) {
             let text = "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips";
             self.names.is_empty().then(|| text.to_owned())
         } else {
             let kinds = self.kinds.join(",");
             (!self.has_name()).then(|| format!("An entity name must be specified with --alter of {kinds}"))
         };
-        let wrong = wrong.or_else(|| {
-            match (given.has("add-config"), given.has("add-config-file"), given.has("delete-config")) {
+        let message = message.or_else(|| {
+            match (options.has("add-config"), options.has("add-config-file"), options.has("delete-config")) {
                 (true, true, _) => Some("Only one of --add-config or --add-config-file must be specified".into()),
                 (false, false, false) => Some(
                     "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter"
@@ -158,17 +159,17 @@ impl Entities {
                 _ => None,
             }
         });
-        wrong.map_or(Ok(()), |text| Err(Exception::illegal_argument(text)))
+        message.map_or(Ok(()), |text| Err(Exception::illegal_argument(text)))
     }
 }
 
 /// Returns the names: those of `--entity-name` and `--entity-default` in their order, then the others.
-fn names(given: &ParsedOptions) -> Result<Vec<String>> {
-    let long = given.in_order(&["entity-name", "entity-default"]);
+fn names(options: &ParsedOptions) -> Result<Vec<String>> {
+    let long = options.in_order(&["entity-name", "entity-default"]);
     let mut names: Vec<String> = long.map(|(_, name)| name.unwrap_or_default().to_owned()).collect();
     for (option, _) in NAMED {
-        names.extend(given.value(option)?.map(str::to_owned));
+        names.extend(options.value(option)?.map(str::to_owned));
     }
-    names.extend(DEFAULTS.iter().filter(|(option, _)| given.has(option)).map(|_| String::new()));
+    names.extend(DEFAULTS.iter().filter(|(option, _)| options.has(option)).map(|_| String::new()));
     Ok(names)
 }

@@ -41,11 +41,11 @@ pub(super) async fn describe(client: &Client, entities: &Entities, console: &mut
         let entity: Vec<String> = ["users", "clients", "ips"]
             .into_iter()
             .filter_map(|kind| {
-                let (name, shown) = entity_type(kind);
-                let found = entry.entity.iter().find(|one| one.entity_type.as_str() == name)?;
-                Some(match found.entity_name.as_deref() {
-                    Some(name) => format!("{shown} '{name}'"),
-                    None => format!("the default {shown}"),
+                let (name, label) = entity_type(kind);
+                let component = entry.entity.iter().find(|one| one.entity_type.as_str() == name)?;
+                Some(match component.entity_name.as_deref() {
+                    Some(name) => format!("{label} '{name}'"),
+                    None => format!("the default {label}"),
                 })
             })
             .collect();
@@ -67,14 +67,14 @@ async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<EntryData>> 
     }
     let components = entities.kinds.iter().enumerate().map(|(at, kind)| {
         // Match types: 0 for this exact name, 1 for the default entity, 2 for all entities of the type.
-        let (how, name) = match entities.names.get(at).map(String::as_str) {
+        let (match_type, name) = match entities.names.get(at).map(String::as_str) {
             None => (2, None),
             Some("") => (1, None),
             Some(name) => (0, Some(text(name))),
         };
         ComponentData::default()
             .with_entity_type(text(entity_type(kind).0))
-            .with_match_type(how)
+            .with_match_type(match_type)
             .with_match(name)
     });
     let entries = client.quotas(Some(components.collect())).await.map_err(Exception::from_future)?;
@@ -101,12 +101,12 @@ pub(super) async fn alter_user_or_client(
     let allowed = |key: &str| is_quota(key) || !is_client && is_mechanism(key);
     let (what, kind) = if is_client { ("quota", "clients") } else { ("quota and SCRAM credential", "users") };
     // The error message names the type of a Scala collection, as that of Kafka's tool does.
-    for (keys, verb, shape) in [(&keys, "added", "Set"), (&removed, "deleted", "ArrayBuffer")] {
+    for (keys, verb, scala_collection) in [(&keys, "added", "Set"), (&removed, "deleted", "ArrayBuffer")] {
         let unknown: Vec<&str> = keys.iter().copied().filter(|key| !allowed(key)).collect();
         if !unknown.is_empty() {
             return Err(Exception::illegal_argument(format!(
                 "Only {what} configs can be {verb} for '{kind}' using --bootstrap-server. Unexpected config names: \
-                 {shape}({})",
+                 {scala_collection}({})",
                 unknown.join(", ")
             )));
         }

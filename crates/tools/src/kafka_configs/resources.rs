@@ -55,9 +55,9 @@ pub(super) async fn describe(
             name => console.line(format_args!("{which} configs for {} {name} are:", singular(kind))),
         }
         // The request includes synonyms (`true`), because they are part of the output.
-        let (found, source) = kind_of(kind, &name);
+        let (scope, source) = kind_of(kind, &name);
         let configs =
-            client.configs(&[Resource::new(found, name)], true).await.map_err(Exception::from_future)?;
+            client.configs(&[Resource::new(scope, name)], true).await.map_err(Exception::from_future)?;
         let mut entries: Vec<_> = configs.iter().flat_map(|config| &config.0).collect();
         entries.retain(|entry| all || source.is_none_or(|source| entry.config_source == source));
         entries.shared_sort_by(|a, b| a.name.cmp(&b.name));
@@ -81,8 +81,8 @@ async fn exists(client: &Client, kind: &str, name: &str) -> Result<bool> {
         check_topic_name(name)
             .map_err(|text| Exception::from_code(ErrorCode::INVALID_TOPIC_EXCEPTION, Some(&text)))?;
     }
-    let found = names(client, kind).await?;
-    Ok(name.is_empty() || found.iter().any(|one| one == name))
+    let existing = names(client, kind).await?;
+    Ok(name.is_empty() || existing.iter().any(|one| one == name))
 }
 
 /// Returns all resources of a type. For brokers, the empty name stands for their defaults.
@@ -148,5 +148,5 @@ pub(super) async fn alter(client: &Client, kind: &str, name: &str, changes: &Cha
 /// Suggests a correction for an unknown config name. This helps because the cluster accepts any name in a
 /// broker's config without an error.
 fn hint(scope: Scope, key: &str) {
-    hints::key(key, table::nearest(scope, key));
+    hints::suggest_key(key, table::nearest(scope, key));
 }

@@ -14,27 +14,27 @@ pub(super) struct Changes {
 }
 
 /// Returns the keys and values to set, in the order of Kafka's tool.
-pub(super) fn added(given: &ParsedOptions) -> Result<Vec<(String, String)>> {
-    let mut found = Vec::new();
-    if let Some(file) = given.value("add-config-file")? {
-        found = Settings::load(Some(file))?.into_pairs();
+pub(super) fn added(options: &ParsedOptions) -> Result<Vec<(String, String)>> {
+    let mut entries = Vec::new();
+    if let Some(file) = options.value("add-config-file")? {
+        entries = Settings::load(Some(file))?.into_pairs();
     }
-    if let Some(text) = given.value("add-config")? {
-        found = pairs(text)?;
+    if let Some(text) = options.value("add-config")? {
+        entries = pairs(text)?;
     }
-    for (key, _) in &found {
+    for (key, _) in &entries {
         if !key.chars().all(|c| c.is_ascii_alphanumeric() || "$._-".contains(c)) {
             return Err(Exception::illegal_argument(format!(
                 "Invalid character found for config key: {key}"
             )));
         }
     }
-    Ok(java::map_order(found, |(key, _)| key))
+    Ok(java::map_order(entries, |(key, _)| key))
 }
 
 /// Parses `k1=v1,k2=[v2,v3]`. If a key is repeated, its last value wins.
 fn pairs(text: &str) -> Result<Vec<(String, String)>> {
-    let mut found: Vec<(String, String)> = Vec::new();
+    let mut entries: Vec<(String, String)> = Vec::new();
     let mut parts = split_outside(text, ',');
     while parts.len() > 1 && parts.last().is_some_and(|last| last.is_empty()) {
         parts.pop();
@@ -47,10 +47,10 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>> {
             ));
         };
         let key = key.trim();
-        found.retain(|(known, _)| known != key);
-        found.push((key.into(), value.replace(['[', ']'], "").trim().into()));
+        entries.retain(|(known, _)| known != key);
+        entries.push((key.into(), value.replace(['[', ']'], "").trim().into()));
     }
-    Ok(found)
+    Ok(entries)
 }
 
 /// Splits a string at separators that are not inside brackets.
@@ -69,8 +69,8 @@ fn split_outside(text: &str, separator: char) -> Vec<&str> {
 }
 
 /// Returns the keys to remove.
-pub(super) fn deleted(given: &ParsedOptions) -> Vec<String> {
-    let all = given.values("delete-config").into_iter().flat_map(|keys| keys.split(','));
+pub(super) fn deleted(options: &ParsedOptions) -> Vec<String> {
+    let all = options.values("delete-config").into_iter().flat_map(|keys| keys.split(','));
     all.filter(|key| !key.is_empty()).map(|key| key.trim().to_owned()).collect()
 }
 
@@ -80,9 +80,9 @@ mod tests {
 
     #[test]
     fn keeps_commas_in_brackets() {
-        let found = pairs("a=1, b = [x,y=z],c=").expect("valid");
+        let entries = pairs("a=1, b = [x,y=z],c=").expect("valid");
         let expected = [("a", "1"), ("b", "x,y=z"), ("c", "")].map(|(key, value)| (key.into(), value.into()));
-        assert_eq!(found, expected);
+        assert_eq!(entries, expected);
         for wrong in ["a", "a=1=2", "a=1,b"] {
             assert!(pairs(wrong).is_err(), "{wrong}");
         }

@@ -49,7 +49,7 @@ impl<'a> Member<'a> {
     /// The coordinator's error.
     pub(super) async fn join(&mut self, topics: &[String]) -> Result<Vec<TopicPartition>> {
         loop {
-            match self.attempt(topics).await {
+            match self.join_and_sync(topics).await {
                 Ok(partitions) => return Ok(partitions),
                 Err(error) => match error.code {
                     // The rebalance has restarted, or another member is slow to join, so try again.
@@ -66,10 +66,10 @@ impl<'a> Member<'a> {
 
     /// Sends one JoinGroup and one SyncGroup request, and returns this member's partitions. If this member is
     /// the group's leader, it computes the assignment in between.
-    async fn attempt(&mut self, topics: &[String]) -> Result<Vec<TopicPartition>> {
+    async fn join_and_sync(&mut self, topics: &[String]) -> Result<Vec<TopicPartition>> {
         let subscription = ConsumerProtocolSubscription::default();
         let subscription =
-            encoded(&subscription.with_topics(topics.iter().map(|topic| text(topic)).collect()))?;
+            encode_versioned(&subscription.with_topics(topics.iter().map(|topic| text(topic)).collect()))?;
         let request = |version: i16| {
             let protocol = JoinGroupRequestProtocol::default().with_name(text(RANGE));
             let request = JoinGroupRequest::default()
@@ -81,11 +81,12 @@ impl<'a> Member<'a> {
             if version >= 1 { request.with_rebalance_timeout_ms(REBALANCE_TIMEOUT) } else { request }
         };
         let mut id = None;
-        let joined = self.client.call("joinGroup", Destination::Group(&self.group), request, |_, answer| {
-            // The coordinator returns the member id together with the error MEMBER_ID_REQUIRED.
-            id = Some(answer.member_id.to_string()).filter(|id| !id.is_empty());
-            Exception::check(answer.error_code, None).map(|()| answer)
-        });
+        let joined =
+            self.client.call("joinGroup", Destination::Group(&self.group), request, |_, response| {
+                // The coordinator returns the member id together with the error MEMBER_ID_REQUIRED.
+                id = Some(response.member_id.to_string()).filter(|id| !id.is_empty());
+                Exception::check(response.error_code, None).map(|()| response)
+            });
         let joined = joined.await;
         self.id = id.unwrap_or_else(|| self.id.clone());
         let joined = joined?;
@@ -104,8 +105,8 @@ impl<'a> Member<'a> {
             }
         };
         self.client
-            .call("syncGroup", Destination::Group(&self.group), request, |_, answer| {
-                Exception::check(answer.error_code, None).map(|()| assigned(answer.assignment))
+            .call("syncGroup", Destination::Group(&self.group), request, |_, response| {
+                Exception::check(response.error_code, None).map(|()| assigned(response.assignment))
             })
             .await
     }
@@ -113,7 +114,7 @@ impl<'a> Member<'a> {
     /// Assigns partitions to all members. The leader of the group does this.
     async fn assignments(&self, joined: &JoinGroupResponse) -> Result<Vec<SyncGroupRequestAssignment>> {
         let members = joined.members.iter().map(|member| {
-            let subscription = decoded(member.metadata.clone()).unwrap_or_default();
+            let subscription = decode_subscription(member.metadata.clone()).unwrap_or_default();
             let topics = subscription.topics.iter().map(ToString::to_string).collect();
             let instance = member.group_instance_id.as_ref().map(ToString::to_string);
             Subscriber { instance, id: member.member_id.to_string(), topics }
@@ -126,7 +127,7 @@ impl<'a> Member<'a> {
                 AssignedTopic::default().with_topic(topic_name(topic)).with_partitions(partitions)
             });
             let assignment = ConsumerProtocolAssignment::default().with_assigned_partitions(topics.collect());
-            let bytes = encoded(&assignment)?;
+            let bytes = encode_versioned(&assignment)?;
             assignments
                 .push(SyncGroupRequestAssignment::default().with_member_id(text(&id)).with_assignment(bytes));
         }
@@ -142,10 +143,11 @@ impl<'a> Member<'a> {
             let request = HeartbeatRequest::default().with_group_id(text(&self.group).into());
             request.with_generation_id(self.generation).with_member_id(text(&self.id))
         };
-        let answer = self.client.call("heartbeat", Destination::Group(&self.group), request, |_, answer| {
-            Exception::check(answer.error_code, None)
-        });
-        match answer.await {
+        let response =
+            self.client.call("heartbeat", Destination::Group(&self.group), request, |_, response| {
+                Exception::check(response.error_code, None)
+            });
+        match response.await {
             Ok(()) => Ok(true),
             Err(error) => match error.code {
                 ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION => Ok(false),
@@ -185,7 +187,7 @@ impl<'a> Member<'a> {
 }
 
 /// Encodes a subscription or an assignment, prefixed with its version.
-fn encoded<T: Encodable>(message: &T) -> Result<Bytes> {
+fn encode_versioned<T: Encodable>(message: &T) -> Result<Bytes> {
     let mut bytes = Vec::new();
     bytes.put_i16(VERSION);
     let written = message.encode(&mut bytes, VERSION);
@@ -196,7 +198,7 @@ fn encoded<T: Encodable>(message: &T) -> Result<Bytes> {
 }
 
 /// Decodes the subscription of any member. `None` if it is malformed.
-fn decoded(mut bytes: Bytes) -> Option<ConsumerProtocolSubscription> {
+fn decode_subscription(mut bytes: Bytes) -> Option<ConsumerProtocolSubscription> {
     let version = bytes::Buf::try_get_i16(&mut bytes).ok()?;
     ConsumerProtocolSubscription::decode(&mut bytes, version.clamp(0, 3)).ok()
 }
@@ -220,14 +222,14 @@ fn range(mut members: Vec<Subscriber>, counts: &BTreeMap<&str, usize>) -> Vec<(S
     let mut assigned: Vec<(String, Vec<TopicPartition>)> =
         members.iter().map(|member| (member.id.clone(), Vec::new())).collect();
     for (topic, count) in counts {
-        let readers: Vec<usize> =
+        let subscribers: Vec<usize> =
             (0..members.len()).filter(|at| members[*at].topics.iter().any(|one| one == topic)).collect();
         let mut next = 0;
-        for (place, reader) in readers.iter().enumerate() {
-            let share = count / readers.len() + usize::from(place < count % readers.len());
-            let partitions = (next..next + share).filter_map(|index| i32::try_from(index).ok());
-            assigned[*reader].1.extend(partitions.map(|index| TopicPartition::new(*topic, index)));
-            next += share;
+        for (rank, subscriber) in subscribers.iter().enumerate() {
+            let range_len = count / subscribers.len() + usize::from(rank < count % subscribers.len());
+            let partitions = (next..next + range_len).filter_map(|index| i32::try_from(index).ok());
+            assigned[*subscriber].1.extend(partitions.map(|index| TopicPartition::new(*topic, index)));
+            next += range_len;
         }
     }
     assigned

@@ -31,20 +31,20 @@ impl<'a> Membership<'a> {
     /// # Errors
     /// The protocol is unknown, or a setting belongs to the other protocol.
     pub(super) fn of(client: &'a Client, settings: &Settings) -> Result<Option<Self>> {
-        let given = settings.get("group.protocol").unwrap_or("classic");
-        let protocol = given.to_ascii_uppercase();
-        let foreign: &[&str] = match protocol.as_str() {
+        let configured = settings.get("group.protocol").unwrap_or("classic");
+        let protocol = configured.to_ascii_uppercase();
+        let unsupported_keys: &[&str] = match protocol.as_str() {
             "CLASSIC" => &["group.remote.assignor"],
             "CONSUMER" => &["partition.assignment.strategy", "heartbeat.interval.ms", "session.timeout.ms"],
             _ => {
                 return Err(config(format!(
-                    "Invalid value {given} for configuration group.protocol: String must be one of (case \
+                    "Invalid value {configured} for configuration group.protocol: String must be one of (case \
                      insensitive): CONSUMER, CLASSIC"
                 )));
             }
         };
         let is_set = |key: &&str| settings.get(key).is_some_and(|value| !value.trim().is_empty());
-        let wrong: Vec<&str> = foreign.iter().copied().filter(is_set).collect();
+        let wrong: Vec<&str> = unsupported_keys.iter().copied().filter(is_set).collect();
         if !wrong.is_empty() {
             return Err(config(format!("{} cannot be set when group.protocol={protocol}", wrong.join(", "))));
         }
@@ -84,13 +84,13 @@ impl ConsoleConsumer<'_> {
     async fn replace_assignment(&mut self, partitions: Vec<TopicPartition>) -> Result<()> {
         let Some(member) = &self.member else { return Ok(()) };
         let committed = self.client.committed_in(member.group(), &partitions).await?;
-        let known = |at: &TopicPartition| {
+        let known_offset = |at: &TopicPartition| {
             let position = self.consumer.positions().get(at).copied();
             let offset =
-                position.or_else(|| committed.get(at).copied().flatten().map(|found| found.offset))?;
+                position.or_else(|| committed.get(at).copied().flatten().map(|commit| commit.offset))?;
             Some((at.clone(), offset))
         };
-        let mut offsets: BTreeMap<_, _> = partitions.iter().filter_map(known).collect_tree();
+        let mut offsets: BTreeMap<_, _> = partitions.iter().filter_map(known_offset).collect_tree();
         let without: Vec<_> = partitions.into_iter().filter(|at| !offsets.contains_key(at)).collect();
         offsets.extend(self.consumer.reset(&without).await?);
         self.consumer.clear();
@@ -121,9 +121,9 @@ impl ConsoleConsumer<'_> {
                 none_if_retriable(self.assign().await)?;
             }
             Some(Membership::Modern(member)) => {
-                let beat = try_with_timeout(member.heartbeat(self.consumer.positions())).await?;
-                if let Some(beat) = beat {
-                    none_if_retriable(self.reconcile(beat).await)?;
+                let outcome = try_with_timeout(member.heartbeat(self.consumer.positions())).await?;
+                if let Some(outcome) = outcome {
+                    none_if_retriable(self.reconcile(outcome).await)?;
                 }
             }
             None => {}
@@ -133,8 +133,8 @@ impl ConsoleConsumer<'_> {
 
     /// Applies the coordinator's assignment. After a change, the next heartbeat is sent immediately to
     /// acknowledge it.
-    async fn reconcile(&mut self, beat: HeartbeatOutcome) -> Result<()> {
-        match beat {
+    async fn reconcile(&mut self, outcome: HeartbeatOutcome) -> Result<()> {
+        match outcome {
             HeartbeatOutcome::Fenced => self.consumer.clear(),
             HeartbeatOutcome::Assigned { partitions, interval } => {
                 if partitions.iter().eq(self.consumer.positions().keys()) {
@@ -154,7 +154,7 @@ impl ConsoleConsumer<'_> {
     /// covers the same offsets.
     pub(super) async fn commit(&self) {
         let offsets = self.consumer.positions();
-        if self.commit.is_none() || offsets.is_empty() {
+        if self.commit_interval.is_none() || offsets.is_empty() {
             return;
         }
         let committed = match &self.member {

@@ -30,12 +30,12 @@ pub(super) struct Member<'a> {
     pub(super) topics: Vec<String>,
     /// Member id. The client chooses it (KIP-1082).
     id: String,
-    instance: Option<String>,
+    instance_id: Option<String>,
     assignor: Option<String>,
     epoch: i32,
     /// The latest assignment received from the coordinator.
     assignment: Vec<(TopicId, Vec<i32>)>,
-    names: BTreeMap<TopicId, String>,
+    topic_names: BTreeMap<TopicId, String>,
 }
 
 /// The outcome of a heartbeat.
@@ -54,11 +54,11 @@ impl<'a> Member<'a> {
             group,
             topics: Vec::new(),
             id: member_id(),
-            instance: optional("group.instance.id"),
+            instance_id: optional("group.instance.id"),
             assignor: optional("group.remote.assignor"),
             epoch: JOIN,
             assignment: Vec::new(),
-            names: BTreeMap::new(),
+            topic_names: BTreeMap::new(),
         }
     }
 
@@ -79,27 +79,27 @@ impl<'a> Member<'a> {
             .with_subscribed_topic_names(Some(self.topics.iter().map(|topic| topic_name(topic)).collect()))
             .with_server_assignor(self.assignor.as_deref().map(text))
             .with_topic_partitions(Some(self.with_ids(owned)));
-        let answer = match self.send(&request).await {
+        let response = match self.send(&request).await {
             Err(error) if is_fenced(&error) => {
                 self.epoch = JOIN;
                 self.assignment.clear();
                 return Ok(HeartbeatOutcome::Fenced);
             }
-            answer => answer?,
+            response => response?,
         };
-        self.epoch = answer.member_epoch;
-        if let Some(assignment) = answer.assignment {
+        self.epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.into_iter();
             self.assignment = topics.map(|topic| (TopicId(topic.topic_id), topic.partitions)).collect();
         }
-        let interval = heartbeat_interval(answer.heartbeat_interval_ms);
+        let interval = heartbeat_interval(response.heartbeat_interval_ms);
         Ok(HeartbeatOutcome::Assigned { partitions: self.assigned().await?, interval })
     }
 
     /// Converts the owned partitions into the form of a heartbeat, which names topics by id.
     fn with_ids(&self, owned: &BTreeMap<TopicPartition, i64>) -> Vec<TopicPartitions> {
         let mut owned = by_topic(owned.keys());
-        let topics = self.names.iter().filter_map(|(id, name)| {
+        let topics = self.topic_names.iter().filter_map(|(id, name)| {
             let partitions = owned.remove(name.as_str())?;
             Some(TopicPartitions::default().with_topic_id(id.0).with_partitions(partitions))
         });
@@ -108,13 +108,13 @@ impl<'a> Member<'a> {
 
     /// Returns the assignment by topic names. Leaves out topics that the broker does not know yet.
     async fn assigned(&mut self) -> Result<BTreeSet<TopicPartition>> {
-        if self.assignment.iter().any(|(id, _)| !self.names.contains_key(id)) {
-            self.names =
+        if self.assignment.iter().any(|(id, _)| !self.topic_names.contains_key(id)) {
+            self.topic_names =
                 self.client.topics().await?.into_iter().map(|topic| (topic.id, topic.name)).collect_tree();
         }
         let mut partitions = BTreeSet::new();
         for (id, indexes) in &self.assignment {
-            let Some(name) = self.names.get(id) else { continue };
+            let Some(name) = self.topic_names.get(id) else { continue };
             partitions.extend(indexes.iter().map(|index| TopicPartition::new(name.as_str(), *index)));
         }
         Ok(partitions)
@@ -130,7 +130,7 @@ impl<'a> Member<'a> {
 
     /// Leaves the group. Errors are ignored, because the coordinator removes the member later anyway.
     pub(super) async fn leave(&self) {
-        let epoch = if self.instance.is_some() { LEAVE_STATIC } else { LEAVE };
+        let epoch = if self.instance_id.is_some() { LEAVE_STATIC } else { LEAVE };
         let _ = self.send(&self.request(epoch)).await;
     }
 
@@ -139,15 +139,15 @@ impl<'a> Member<'a> {
             .with_group_id(text(&self.group).into())
             .with_member_id(text(&self.id))
             .with_member_epoch(epoch)
-            .with_instance_id(self.instance.as_deref().map(text))
+            .with_instance_id(self.instance_id.as_deref().map(text))
     }
 
     async fn send(&self, request: &ConsumerGroupHeartbeatRequest) -> Result<ConsumerGroupHeartbeatResponse> {
         let request = |_| request.clone();
         self.client
-            .call("consumerGroupHeartbeat", Destination::Group(&self.group), request, |_, answer| {
-                Exception::check(answer.error_code, answer.error_message.as_deref())?;
-                Ok(answer)
+            .call("consumerGroupHeartbeat", Destination::Group(&self.group), request, |_, response| {
+                Exception::check(response.error_code, response.error_message.as_deref())?;
+                Ok(response)
             })
             .await
     }

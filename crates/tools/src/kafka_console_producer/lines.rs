@@ -57,7 +57,7 @@ impl LineReader {
     /// # Errors
     /// Two separators are the same.
     pub(super) fn new(settings: &Settings) -> Result<Self> {
-        hints::keys(settings, KEYS);
+        hints::suggest_keys(settings, KEYS);
         let is_true =
             |key: &str| settings.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
         let text = |key: &str, default: &str| settings.get(key).unwrap_or(default).to_owned();
@@ -99,8 +99,9 @@ impl LineReader {
     pub(super) fn record(&mut self, line: &str) -> Result<Record> {
         self.line += 1;
         let (headers, rest) =
-            self.part(self.parse_headers, line, line, &self.headers_delimiter, "headers delimiter")?;
-        let (key, value) = self.part(self.parse_key, line, rest, &self.key_separator, "key separator")?;
+            self.split_field(self.parse_headers, line, line, &self.headers_delimiter, "headers delimiter")?;
+        let (key, value) =
+            self.split_field(self.parse_key, line, rest, &self.key_separator, "key separator")?;
         let or_null =
             |text: &str| Some(text.to_owned()).filter(|text| self.null_marker.as_ref() != Some(text));
         let headers = headers.and_then(or_null).map_or(Ok(Vec::new()), |headers| self.headers(&headers))?;
@@ -108,7 +109,7 @@ impl LineReader {
     }
 
     /// Splits the headers or the key off `rest` at `separator`, if parsing of that field is enabled.
-    fn part<'a>(
+    fn split_field<'a>(
         &self,
         is_enabled: bool,
         line: &str,

@@ -72,9 +72,9 @@ impl<'a> Sender<'a> {
             return Ok(());
         }
         if self.partitions.is_empty()
-            && let Err(error) = self.start().await
+            && let Err(error) = self.create_producers().await
         {
-            return self.failed(&records, error);
+            return self.report_failure(&records, error);
         }
         let count = self.partitions.len();
         let mut batches: Vec<Vec<Record>> = vec![Vec::new(); count];
@@ -91,11 +91,11 @@ impl<'a> Sender<'a> {
     }
 
     /// Looks up the topic, which the brokers may create automatically.
-    async fn start(&mut self) -> Result<()> {
-        let is_new = hints::is_missing(self.client, self.topic).await?;
+    async fn create_producers(&mut self) -> Result<()> {
+        let is_new = hints::is_topic_missing(self.client, self.topic).await?;
         let leaders = self.client.leaders_for_writing(self.topic).await?;
         if is_new {
-            hints::created(self.client, self.topic).await;
+            hints::report_created_topic(self.client, self.topic).await;
         }
         for (index, leader) in (0..).zip(leaders) {
             let at = TopicPartition::new(self.topic, index);
@@ -107,7 +107,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Returns the error with `--sync`. Otherwise prints it for each record.
-    fn failed(&self, records: &[Record], error: Exception) -> Result<()> {
+    fn report_failure(&self, records: &[Record], error: Exception) -> Result<()> {
         if self.is_sync {
             return Err(error.wrap_in_execution_exception());
         }
@@ -139,7 +139,7 @@ impl<'a> Sender<'a> {
                 left.extend([second, records]);
                 continue;
             }
-            self.failed(&records, error.into())?;
+            self.report_failure(&records, error.into())?;
         }
         Ok(())
     }

@@ -51,13 +51,13 @@ impl Acknowledgements {
     ) -> Result<(), Exception> {
         for (at, partition) in partitions {
             // The acquired ranges whose offsets have no outcome yet, with the lowest range last.
-            let mut open = partition.acquired_records.clone();
-            open.shared_sort_by_key(|range| std::cmp::Reverse(range.first_offset));
+            let mut undecided = partition.acquired_records.clone();
+            undecided.shared_sort_by_key(|range| std::cmp::Reverse(range.first_offset));
             let mut decided = Ok(());
             let mut decide = |FetchedRecord { record, batch, .. }: FetchedRecord<'_>| {
                 let offset = record.offset;
-                self.add_gaps(at.partition, &mut open, offset);
-                if let Some(range) = open.last_mut().filter(|range| range.first_offset == offset) {
+                self.add_gaps(at.partition, &mut undecided, offset);
+                if let Some(range) = undecided.last_mut().filter(|range| range.first_offset == offset) {
                     range.first_offset += 1;
                     let delivery_count = Some(range.delivery_count);
                     let timestamp_type = batch.header.timestamp_type();
@@ -71,15 +71,15 @@ impl Acknowledgements {
             read_records(partition.records.clone(), &[], false, limit, &mut (0..i64::MAX), &mut decide)
                 .map_err(|reason| Error::Corrupt { at: at.clone(), reason })?;
             decided?;
-            self.add_gaps(at.partition, &mut open, i64::MAX);
+            self.add_gaps(at.partition, &mut undecided, i64::MAX);
         }
         Ok(())
     }
 
-    /// Removes all offsets before `end` from `open`, and records them as gaps. `open` is sorted in descending
-    /// order, so its last range is the lowest one.
-    fn add_gaps(&mut self, partition: i32, open: &mut Vec<AcquiredRecords>, end: i64) {
-        while let Some(range) = open.last_mut() {
+    /// Removes all offsets before `end` from `undecided`, and records them as gaps. `undecided` is sorted in
+    /// descending order, so its last range is the lowest one.
+    fn add_gaps(&mut self, partition: i32, undecided: &mut Vec<AcquiredRecords>, end: i64) {
+        while let Some(range) = undecided.last_mut() {
             let last = range.last_offset.min(end.saturating_sub(1));
             if range.first_offset <= last {
                 self.add(partition, range.first_offset, last, AcknowledgeType::Gap);
@@ -88,7 +88,7 @@ impl Acknowledgements {
             if range.first_offset <= range.last_offset {
                 return;
             }
-            open.pop();
+            undecided.pop();
         }
     }
 

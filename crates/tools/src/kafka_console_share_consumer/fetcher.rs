@@ -33,10 +33,10 @@ pub(super) struct Fetcher<'a> {
     assignment: watch::Receiver<Assignment>,
     leaders: BTreeMap<NodeId, Partitions>,
     /// When to look up the leaders next. `None` while all leaders are known.
-    lookup: Option<Instant>,
+    next_lookup: Option<Instant>,
     /// True if the topic did not exist at first and no lookup has found it yet. `None` before the first
     /// lookup.
-    is_new: Option<bool>,
+    is_topic_new: Option<bool>,
     idle: BTreeMap<NodeId, Session<'a>>,
     in_flight: FuturesUnordered<LocalBoxFuture<'a, CompletedFetch<'a>>>,
     /// Leaders whose sessions are in `in_flight`.
@@ -50,8 +50,8 @@ impl<'a> Fetcher<'a> {
             assignment,
             leaders: BTreeMap::new(),
             // The first lookup may create the topic.
-            lookup: Some(Instant::now()),
-            is_new: None,
+            next_lookup: Some(Instant::now()),
+            is_topic_new: None,
             idle: BTreeMap::new(),
             in_flight: FuturesUnordered::new(),
             busy: BTreeSet::new(),
@@ -63,23 +63,23 @@ impl<'a> Fetcher<'a> {
     ///
     /// # Errors
     /// An error that is not retriable.
-    pub(super) async fn fetched(&mut self, amount: AcquireLimit) -> Result<FetchedRecords> {
+    pub(super) async fn next_response(&mut self, limit: AcquireLimit) -> Result<FetchedRecords> {
         loop {
-            self.send(amount);
-            let lookup = self.lookup;
+            self.send(limit);
+            let lookup = self.next_lookup;
             tokio::select! {
                 // Poll the sessions first, so that their acknowledgements are sent before a lookup blocks
                 // this task.
                 biased;
                 Some((session, fetched)) = self.in_flight.next() => {
                     if session.has_failed {
-                        self.lookup.get_or_insert_with(Instant::now);
+                        self.next_lookup.get_or_insert_with(Instant::now);
                     }
                     self.busy.remove(&session.leader);
                     self.idle.insert(session.leader, session);
                     return fetched;
                 }
-                _ = self.assignment.changed() => self.lookup = Some(Instant::now()),
+                _ = self.assignment.changed() => self.next_lookup = Some(Instant::now()),
                 () = sleep_until(lookup.unwrap_or_else(Instant::now)), if lookup.is_some() => {
                     self.find_leaders().await?;
                 }
@@ -90,7 +90,7 @@ impl<'a> Fetcher<'a> {
     /// Stores the outcomes for a leader's last response, to be sent with the next request to that leader.
     pub(super) fn acknowledge(&mut self, leader: NodeId, outcomes: Acknowledgements) {
         if let Some(session) = self.idle.get_mut(&leader) {
-            session.outcomes = outcomes;
+            session.pending_acks = outcomes;
         }
     }
 
@@ -102,17 +102,17 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Starts the next request of each session that has none.
-    fn send(&mut self, amount: AcquireLimit) {
+    fn send(&mut self, limit: AcquireLimit) {
         let mut ready = std::mem::take(&mut self.idle);
         for leader in self.leaders.keys().filter(|leader| !self.busy.contains(*leader)) {
             ready.entry(*leader).or_insert_with(|| Session::new(self.member, *leader));
         }
         for (leader, mut session) in ready {
-            let wanted = self.leaders.get(&leader).cloned();
-            if wanted.is_some() || session.is_open() {
+            let partitions = self.leaders.get(&leader).cloned();
+            if partitions.is_some() || session.is_open() {
                 self.busy.insert(leader);
                 self.in_flight.push(Box::pin(async move {
-                    let fetched = session.next(wanted.unwrap_or_default(), amount).await;
+                    let fetched = session.next(partitions.unwrap_or_default(), limit).await;
                     (session, fetched)
                 }));
             }
@@ -123,16 +123,16 @@ impl<'a> Fetcher<'a> {
     /// unknown.
     async fn find_leaders(&mut self) -> Result<()> {
         let Member { client, topic: name, .. } = *self.member;
-        if self.is_new.is_none() {
-            self.is_new = Some(hints::is_missing(client, name).await.unwrap_or(false));
+        if self.is_topic_new.is_none() {
+            self.is_topic_new = Some(hints::is_topic_missing(client, name).await.unwrap_or(false));
         }
         let topic = client.topic_with_auto_create(name, REQUEST_TIMEOUT).await;
         let topic = none_if_retriable(topic.map_err(Exception::from))?;
-        self.lookup = Some(Instant::now() + RETRY_BACKOFF);
+        self.next_lookup = Some(Instant::now() + RETRY_BACKOFF);
         let Some(topic) = topic else { return Ok(()) };
-        if self.is_new == Some(true) {
-            hints::created(client, name).await;
-            self.is_new = Some(false);
+        if self.is_topic_new == Some(true) {
+            hints::report_created_topic(client, name).await;
+            self.is_topic_new = Some(false);
         }
         let assignment = self.assignment.borrow();
         let assigned = assignment.get(&topic.id).map_or(&[][..], Vec::as_slice);
@@ -147,7 +147,7 @@ impl<'a> Fetcher<'a> {
             unknown = unknown.saturating_sub(1);
         }
         if unknown == 0 {
-            self.lookup = None;
+            self.next_lookup = None;
         }
         Ok(())
     }

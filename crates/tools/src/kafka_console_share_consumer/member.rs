@@ -36,10 +36,10 @@ impl<'a> Member<'a> {
 
     /// Joins the group and sends heartbeats. Publishes each new assignment. Returns only after an error that
     /// is not retriable.
-    pub(super) async fn run_heartbeats(&self, assign: &watch::Sender<Assignment>) -> Exception {
+    pub(super) async fn run_heartbeats(&self, assignment_tx: &watch::Sender<Assignment>) -> Exception {
         let publish = |new: Assignment| {
-            if *assign.borrow() != new {
-                assign.send_replace(new);
+            if *assignment_tx.borrow() != new {
+                assignment_tx.send_replace(new);
             }
         };
         let mut epoch = JOIN;
@@ -48,15 +48,15 @@ impl<'a> Member<'a> {
             // lost response does no harm.
             let request = self.request(epoch).with_subscribed_topic_names(Some(vec![topic_name(self.topic)]));
             let pause = match self.send(&request).await {
-                Ok(answer) => {
-                    epoch = answer.member_epoch;
-                    if let Some(assignment) = answer.assignment {
+                Ok(response) => {
+                    epoch = response.member_epoch;
+                    if let Some(assignment) = response.assignment {
                         let topics = assignment.topic_partitions.into_iter();
                         publish(
                             topics.map(|topic| (TopicId(topic.topic_id), topic.partitions)).collect_tree(),
                         );
                     }
-                    heartbeat_interval(answer.heartbeat_interval_ms)
+                    heartbeat_interval(response.heartbeat_interval_ms)
                 }
                 Err(error) if is_fenced(&error) => {
                     epoch = JOIN;
@@ -85,9 +85,9 @@ impl<'a> Member<'a> {
     async fn send(&self, request: &ShareGroupHeartbeatRequest) -> Result<ShareGroupHeartbeatResponse> {
         let request = |_| request.clone();
         self.client
-            .call("shareGroupHeartbeat", Destination::Group(self.group), request, |_, answer| {
-                Exception::check(answer.error_code, answer.error_message.as_deref())?;
-                Ok(answer)
+            .call("shareGroupHeartbeat", Destination::Group(self.group), request, |_, response| {
+                Exception::check(response.error_code, response.error_message.as_deref())?;
+                Ok(response)
             })
             .await
     }

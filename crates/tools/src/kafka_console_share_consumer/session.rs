@@ -61,32 +61,39 @@ pub(super) struct Session<'a> {
     epoch: i32,
     partitions: Partitions,
     /// Outcomes that the next request sends.
-    pub(super) outcomes: Acknowledgements,
+    pub(super) pending_acks: Acknowledgements,
     /// True if the last fetch failed, possibly because the leader of a partition has changed.
     pub(super) has_failed: bool,
 }
 
 impl<'a> Session<'a> {
     pub(super) fn new(member: &'a Member<'a>, leader: NodeId) -> Self {
-        let outcomes = Acknowledgements::default();
-        Self { member, leader, epoch: OPEN, partitions: Partitions::default(), outcomes, has_failed: false }
+        let pending_acks = Acknowledgements::default();
+        Self {
+            member,
+            leader,
+            epoch: OPEN,
+            partitions: Partitions::default(),
+            pending_acks,
+            has_failed: false,
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
         self.epoch != OPEN
     }
 
-    /// Sends the outcomes of the previous records, and acquires records from the `wanted` partitions. If
-    /// `wanted` is empty, the session is closed.
+    /// Sends the outcomes of the previous records, and acquires records from the `assigned` partitions. If
+    /// `assigned` is empty, the session is closed.
     ///
     /// # Errors
     /// An error that is not retriable.
-    pub(super) async fn next(&mut self, wanted: Partitions, amount: AcquireLimit) -> Result<FetchedRecords> {
-        if wanted != self.partitions {
+    pub(super) async fn next(&mut self, assigned: Partitions, limit: AcquireLimit) -> Result<FetchedRecords> {
+        if assigned != self.partitions {
             // The member holds no other records, so nothing is lost by starting a new session.
             self.close().await;
-            self.partitions = wanted;
-        } else if !self.outcomes.is_empty() {
+            self.partitions = assigned;
+        } else if !self.pending_acks.is_empty() {
             self.acknowledge(self.epoch).await;
         }
         if std::mem::take(&mut self.has_failed) {
@@ -96,9 +103,9 @@ impl<'a> Session<'a> {
         if self.partitions.indexes.is_empty() {
             return Ok(fetched);
         }
-        let found = self.fetch(amount).await;
-        self.epoch = if found.is_ok() { next_epoch(self.epoch) } else { OPEN };
-        for partition in self.unless_retriable(found)? {
+        let result = self.fetch(limit).await;
+        self.epoch = if result.is_ok() { next_epoch(self.epoch) } else { OPEN };
+        for partition in self.unless_retriable(result)? {
             let checked = check(partition.error_code, partition.error_message.as_deref());
             self.unless_retriable(checked)?;
             fetched
@@ -128,7 +135,7 @@ impl<'a> Session<'a> {
     }
 
     /// Sends one ShareFetch request. Only the request that opens the session lists the partitions.
-    async fn fetch(&self, amount: AcquireLimit) -> Result<Vec<PartitionData>> {
+    async fn fetch(&self, limit: AcquireLimit) -> Result<Vec<PartitionData>> {
         let mut request = ShareFetchRequest::default()
             .with_group_id(Some(text(self.member.group).into()))
             .with_member_id(Some(text(&self.member.id)))
@@ -136,9 +143,9 @@ impl<'a> Session<'a> {
             .with_max_wait_ms(MAX_WAIT)
             .with_min_bytes(1)
             .with_max_bytes(MAX_BYTES)
-            .with_max_records(amount.records)
-            .with_batch_size(amount.records)
-            .with_share_acquire_mode(i8::from(amount.is_exact));
+            .with_max_records(limit.records)
+            .with_batch_size(limit.records)
+            .with_share_acquire_mode(i8::from(limit.is_exact));
         if !self.is_open() {
             let indexes = self.partitions.indexes.iter();
             let partitions = indexes.map(|index| FetchPartition::default().with_partition_index(*index));
@@ -149,14 +156,14 @@ impl<'a> Session<'a> {
             .member
             .client
             .once("shareFetch", Destination::Node(self.leader), TIMEOUT, |_| request.clone());
-        let (_, answer) = sent.await?;
-        check(answer.error_code, answer.error_message.as_deref())?;
-        Ok(answer.responses.into_iter().flat_map(|topic| topic.partitions).collect())
+        let (_, response) = sent.await?;
+        check(response.error_code, response.error_message.as_deref())?;
+        Ok(response.responses.into_iter().flat_map(|topic| topic.partitions).collect())
     }
 
     /// Sends the outcomes without retrying. If that fails, the records are delivered to the group again.
     async fn acknowledge(&mut self, epoch: i32) {
-        let partitions = std::mem::take(&mut self.outcomes).into_partitions();
+        let partitions = std::mem::take(&mut self.pending_acks).into_partitions();
         let mut request = ShareAcknowledgeRequest::default()
             .with_group_id(Some(text(self.member.group).into()))
             .with_member_id(Some(text(&self.member.id)))
@@ -169,12 +176,12 @@ impl<'a> Session<'a> {
             self.member
                 .client
                 .once("shareAcknowledge", Destination::Node(self.leader), TIMEOUT, |_| request.clone());
-        let answer = sent.await.map_err(Exception::from).and_then(|(_, answer)| {
-            check(answer.error_code, answer.error_message.as_deref()).map(|()| answer)
+        let response = sent.await.map_err(Exception::from).and_then(|(_, response)| {
+            check(response.error_code, response.error_message.as_deref()).map(|()| response)
         });
-        self.epoch = if answer.is_ok() && epoch != CLOSE { next_epoch(epoch) } else { OPEN };
-        let stored = answer.and_then(|answer| {
-            let mut partitions = answer.responses.into_iter().flat_map(|topic| topic.partitions);
+        self.epoch = if response.is_ok() && epoch != CLOSE { next_epoch(epoch) } else { OPEN };
+        let stored = response.and_then(|response| {
+            let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
             partitions
                 .try_for_each(|partition| check(partition.error_code, partition.error_message.as_deref()))
         });

@@ -6,9 +6,9 @@ use crate::{
     options::ParsedOptions,
 };
 
-pub(super) async fn groups(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
+pub(super) async fn groups(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
     let mut outcomes = Vec::new();
-    for id in java::map_order(group_ids(client, given).await?, |id| id) {
+    for id in java::map_order(group_ids(client, options).await?, |id| id) {
         let outcome = client.delete_group(&id).await.map_err(Into::into);
         outcomes.push((id, outcome));
     }

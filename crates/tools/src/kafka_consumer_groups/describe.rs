@@ -16,16 +16,16 @@ use crate::{
     table::{Table, Width},
 };
 
-pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
+pub(super) async fn describe(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
     let mut groups = BTreeMap::new();
-    for id in group_ids(client, given).await? {
+    for id in group_ids(client, options).await? {
         let group = client.consumer_group(&id).await.map_err(Exception::from_future)?;
         groups.insert(id, group);
     }
-    let verbose = given.has("verbose");
+    let verbose = options.has("verbose");
     // Nothing is printed if one of the groups has an error.
     let mut offsets = Vec::new();
-    if !given.has("members") && !given.has("state") {
+    if !options.has("members") && !options.has("state") {
         for group in groups.values() {
             offsets.push(offset_rows(client, group).await?);
         }
@@ -33,7 +33,7 @@ pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &m
             .values()
             .zip(offsets)
             .try_for_each(|(group, rows)| show_offsets(group, &rows, verbose, console))
-    } else if given.has("members") {
+    } else if options.has("members") {
         groups.values().try_for_each(|group| show_members(group, verbose, console))
     } else {
         groups.values().try_for_each(|group| show_state(group, verbose, console))
@@ -41,7 +41,7 @@ pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &m
 }
 
 /// Prints a notice if the group is dead, empty or rebalancing. Returns true if the group has rows to show.
-fn has_rows(group: &Group, rows: usize, console: &mut Console) -> Result<bool> {
+fn report_state(group: &Group, rows: usize, console: &mut Console) -> Result<bool> {
     let id = &group.id;
     match group.state.as_str() {
         "Dead" => print_error(console, format_args!("Consumer group '{id}' does not exist.")),
@@ -74,15 +74,15 @@ async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a
     let mut members: Vec<&Member> =
         group.members.iter().filter(|member| !member.assignment.is_empty()).collect();
     members.shared_sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
-    let mut parts: Vec<(Option<&Member>, Vec<TopicPartition>)> =
+    let mut by_member: Vec<(Option<&Member>, Vec<TopicPartition>)> =
         members.into_iter().map(|member| (Some(member), member.assignment.clone())).collect();
-    let assigned = |at: &&TopicPartition| parts.iter().any(|(_, partitions)| partitions.contains(at));
+    let assigned = |at: &&TopicPartition| by_member.iter().any(|(_, partitions)| partitions.contains(at));
     let unassigned = committed.keys().filter(|at| !assigned(at)).cloned().collect();
-    parts.push((None, unassigned));
-    let all: Vec<TopicPartition> = parts.iter().flat_map(|(_, partitions)| partitions).cloned().collect();
-    let ends = ends(client, &all).await.map_err(wrapped)?;
+    by_member.push((None, unassigned));
+    let all: Vec<TopicPartition> = by_member.iter().flat_map(|(_, partitions)| partitions).cloned().collect();
+    let ends = end_offsets(client, &all).await.map_err(wrapped)?;
     let mut rows = Vec::new();
-    for (member, mut partitions) in parts {
+    for (member, mut partitions) in by_member {
         partitions.shared_sort_by(Ord::cmp);
         rows.extend(partitions.into_iter().map(|at| Row {
             committed: committed.get(&at).copied().flatten(),
@@ -95,7 +95,10 @@ async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a
 }
 
 /// Returns the log end offsets of partitions with a leader.
-async fn ends(client: &Client, partitions: &[TopicPartition]) -> Result<BTreeMap<TopicPartition, i64>> {
+async fn end_offsets(
+    client: &Client,
+    partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, i64>> {
     let topics: Vec<String> = by_topic(partitions).into_keys().map(str::to_owned).collect();
     if topics.is_empty() {
         return Ok(BTreeMap::new());
@@ -112,7 +115,7 @@ async fn ends(client: &Client, partitions: &[TopicPartition]) -> Result<BTreeMap
 }
 
 fn show_offsets(group: &Group, rows: &[Row<'_>], verbose: bool, console: &mut Console) -> Result<()> {
-    if !has_rows(group, rows.len(), console)? {
+    if !report_state(group, rows.len(), console)? {
         return Ok(());
     }
     let offset = |row: &Row<'_>| row.committed.map(|committed| committed.offset);
@@ -136,7 +139,7 @@ fn show_offsets(group: &Group, rows: &[Row<'_>], verbose: bool, console: &mut Co
 }
 
 /// Returns partitions in Kafka's short form: `topic:0,1;other:2`.
-fn short(partitions: &[TopicPartition]) -> String {
+fn format_assignment(partitions: &[TopicPartition]) -> String {
     let topics = by_topic(partitions).into_iter().map(|(topic, mut partitions)| {
         partitions.sort_unstable();
         format!("{topic}:{}", java::join(&partitions, ","))
@@ -146,7 +149,7 @@ fn short(partitions: &[TopicPartition]) -> String {
 }
 
 fn show_members(group: &Group, verbose: bool, console: &mut Console) -> Result<()> {
-    has_rows(group, group.members.len(), console)?;
+    report_state(group, group.members.len(), console)?;
     let with_instance = group.members.iter().any(|member| member.instance.is_some());
     // True if the group has members of both the classic protocol and the consumer protocol.
     let is_upgrading =
@@ -162,9 +165,10 @@ fn show_members(group: &Group, verbose: bool, console: &mut Console) -> Result<(
     table.column("#PARTITIONS", Width::Fixed(15), |member| member.assignment.len().to_string());
     if verbose {
         table.column("CURRENT-EPOCH", Width::Fixed(15), |member| or_dash(member.epoch));
-        table.column("CURRENT-ASSIGNMENT", Width::AtLeast(20), |member| short(&member.assignment));
+        table
+            .column("CURRENT-ASSIGNMENT", Width::AtLeast(20), |member| format_assignment(&member.assignment));
         table.column("TARGET-EPOCH", Width::Fixed(15), |_| or_dash(group.epochs.map(|(_, target)| target)));
-        table.column("TARGET-ASSIGNMENT", Width::AtLeast(20), |member| short(&member.target));
+        table.column("TARGET-ASSIGNMENT", Width::AtLeast(20), |member| format_assignment(&member.target));
         if is_upgrading {
             table.column("UPGRADED", Width::Unpadded, |member| or_dash(member.upgraded));
         }
@@ -177,7 +181,7 @@ fn show_members(group: &Group, verbose: bool, console: &mut Console) -> Result<(
 }
 
 fn show_state(group: &Group, verbose: bool, console: &mut Console) -> Result<()> {
-    if !has_rows(group, 1, console)? {
+    if !report_state(group, 1, console)? {
         return Ok(());
     }
     let (host, port) = &group.coordinator.address;

@@ -86,7 +86,8 @@ impl Decoder {
                 return Ok((key, value.map(|value| values.print(value)).transpose()?));
             }
             Self::Metadata | Self::RemoteSegments => {
-                let print = if self == Self::Metadata { metadata } else { super::remote::print };
+                let print =
+                    if self == Self::Metadata { format_metadata_record } else { super::remote::print };
                 let printed = print(value.unwrap_or_default());
                 return Ok((
                     None,
@@ -102,7 +103,7 @@ impl Decoder {
             let text = format!("Failed to decode message at offset {offset} {problem}");
             return Err(Exception::new("java.lang.RuntimeException", text).into());
         };
-        Ok(match coordinator(key, value, names) {
+        Ok(match format_coordinator_record(key, value, names) {
             Ok(printed) => printed,
             Err(PrintError::Type(unknown)) => {
                 (Some(format!("Unknown record type {unknown} at offset {offset}, skipping.")), None)
@@ -115,7 +116,7 @@ impl Decoder {
 }
 
 /// Prints a record of the metadata log, or returns the reason why it cannot be read.
-fn metadata(value: &[u8]) -> Result<String, String> {
+fn format_metadata_record(value: &[u8]) -> Result<String, String> {
     let error = |error: DecodeError| match (error, value) {
         (DecodeError::Head(_), [version @ (0 | 2..=0x7f), ..]) => format!(
             "Could not deserialize metadata record due to unknown frame version {version}(only frame version 1 is \
@@ -124,11 +125,11 @@ fn metadata(value: &[u8]) -> Result<String, String> {
         (error, _) => error.to_string(),
     };
     let (name, version, data) = json::read_metadata(&Bytes::copy_from_slice(value)).map_err(error)?;
-    Ok(format!(r#"{{"type":"{}","version":{version},"data":{data}}}"#, screaming(name)))
+    Ok(format!(r#"{{"type":"{}","version":{version},"data":{data}}}"#, screaming_snake_case(name)))
 }
 
 /// Returns `TOPIC_RECORD` for `TopicRecord`.
-fn screaming(name: &str) -> String {
+fn screaming_snake_case(name: &str) -> String {
     let mut out = String::with_capacity(name.len() + 4);
     for (index, char) in name.char_indices() {
         if index > 0 && char.is_ascii_uppercase() {
@@ -148,21 +149,21 @@ enum PrintError {
 
 /// Formats a record of a coordinator's internal topic as JSON. The key begins with the record type, and the
 /// value with its version. `names` maps a record type to the schema names of its key and value.
-fn coordinator(
+fn format_coordinator_record(
     key: &[u8],
     value: Option<&[u8]>,
     names: fn(i16) -> Option<(&'static str, &'static str)>,
 ) -> Result<FormattedKeyValue, PrintError> {
-    let version = |bytes, half| {
+    let version = |bytes, field_name| {
         read_version(bytes)
-            .map_err(|_| PrintError::Other(format!("Could not read version from {half}'s buffer.")))
+            .map_err(|_| PrintError::Other(format!("Could not read version from {field_name}'s buffer.")))
     };
     let record_type = version(key, "key")?;
     let (key_name, value_name) = names(record_type).ok_or(PrintError::Type(record_type))?;
-    let read = |name, version, bytes: &[u8], shown, half| {
+    let read = |name, version, bytes: &[u8], reported_version, field_name| {
         json::read(name, version, Bytes::copy_from_slice(&bytes[2..])).map_err(|error| {
             PrintError::Other(format!(
-                "Could not read record with version {shown} from {half}'s buffer due to: {error}."
+                "Could not read record with version {reported_version} from {field_name}'s buffer due to: {error}."
             ))
         })
     };

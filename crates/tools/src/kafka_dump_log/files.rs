@@ -32,7 +32,7 @@ pub(super) fn dump(
 ) -> Result<()> {
     let mut problems = Problems::default();
     for file in files {
-        let path = normal(file);
+        let path = normalize(file);
         writeln!(out, "Dumping {path}")?;
         let name = path.rsplit('/').next().unwrap_or(&path);
         let Some((_, extension)) = name.rsplit_once('.') else {
@@ -50,9 +50,9 @@ pub(super) fn dump(
                 log::dump(&path, &absolute, settings, &mut problems, out)?;
             }
             "index" | "timeindex" => {
-                let names = IndexPaths { path: &path, absolute: &absolute, base: base_offset(name)? };
+                let paths = IndexPaths { path: &path, absolute: &absolute, base: base_offset(name)? };
                 let dump = if extension == "index" { index::dump_offsets } else { index::dump_times };
-                dump(&names, settings, &mut problems, out)?;
+                dump(&paths, settings, &mut problems, out)?;
             }
             "snapshot" => producers::dump_snapshot(&path, out, err)?,
             "txnindex" => producers::dump_aborted(&path, out)?,
@@ -64,7 +64,7 @@ pub(super) fn dump(
 }
 
 /// Normalizes a path as Java does, by removing repeated and trailing slashes.
-fn normal(path: &str) -> String {
+fn normalize(path: &str) -> String {
     let mut out = String::with_capacity(path.len());
     for char in path.chars() {
         if char != '/' || !out.ends_with('/') {
@@ -122,8 +122,8 @@ mod tests {
 
     #[test]
     fn writes_paths_as_java_does() {
-        assert_eq!(normal("a//b/"), "a/b");
-        assert_eq!(normal("//"), "/");
-        assert_eq!(normal("./x.log"), "./x.log");
+        assert_eq!(normalize("a//b/"), "a/b");
+        assert_eq!(normalize("//"), "/");
+        assert_eq!(normalize("./x.log"), "./x.log");
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct IndexPaths<'a> {
 
 impl IndexPaths<'_> {
     /// Returns the path of the file with another extension.
-    fn beside(&self, extension: &str) -> String {
+    fn with_extension(&self, extension: &str) -> String {
         let directory = self.absolute.rsplit_once('/').map_or("", |(directory, _)| directory);
         let name = self.absolute[directory.len()..].trim_start_matches('/');
         format!("{directory}/{}.{extension}", name.split('.').next().unwrap_or(name))
@@ -80,13 +80,13 @@ fn used(entries: impl Iterator<Item = (i64, i64)>, base: i64) -> impl Iterator<I
 
 /// Prints an offset index (`.index`).
 pub(super) fn dump_offsets(
-    names: &IndexPaths<'_>,
+    paths: &IndexPaths<'_>,
     settings: &Settings,
     problems: &mut Problems,
     out: &mut dyn Write,
 ) -> Result<()> {
-    let IndexPaths { path, absolute, base } = *names;
-    let log = Segment::open(&names.beside("log"))?;
+    let IndexPaths { path, absolute, base } = *paths;
+    let log = Segment::open(&paths.with_extension("log"))?;
     let entries = Entries::<8>::read(path)?;
     let Some(last) = entries.iter().next_back() else {
         writeln!(out, "{path} is empty.")?;
@@ -110,15 +110,15 @@ pub(super) fn dump_offsets(
         return Ok(());
     }
     for (offset, position) in used(entries.iter().map(|entry| offset_entry(base, entry)), base) {
-        let found = match u64::try_from(position) {
+        let batch = match u64::try_from(position) {
             Ok(position) => log.entry(position, position.saturating_add(settings.max_message_size))?,
             Err(_) => None,
         };
-        let Some(found) = found else {
+        let Some(batch) = batch else {
             bail!("{absolute}: offset {offset} has the position {position}, where the log has no batch.");
         };
-        if found.last_offset() != offset {
-            problems.offsets.of(absolute).insert(std::cmp::Reverse(offset), found.last_offset());
+        if batch.last_offset() != offset {
+            problems.offsets.of(absolute).insert(std::cmp::Reverse(offset), batch.last_offset());
         }
         if !settings.verify_index_only {
             writeln!(out, "offset: {offset} position: {position}")?;
@@ -129,29 +129,29 @@ pub(super) fn dump_offsets(
 
 /// Prints a time index (`.timeindex`).
 pub(super) fn dump_times(
-    names: &IndexPaths<'_>,
+    paths: &IndexPaths<'_>,
     settings: &Settings,
     problems: &mut Problems,
     out: &mut dyn Write,
 ) -> Result<()> {
-    let IndexPaths { path, absolute, base } = *names;
-    let log = Segment::open(&names.beside("log"))?;
+    let IndexPaths { path, absolute, base } = *paths;
+    let log = Segment::open(&paths.with_extension("log"))?;
     // Without an offset index, the search begins at the start of the log.
-    let offsets = Entries::<8>::read(&names.beside("index")).unwrap_or(Entries(Vec::new()));
+    let offsets = Entries::<8>::read(&paths.with_extension("index")).unwrap_or(Entries(Vec::new()));
     let offsets: Vec<_> = used(offsets.iter().map(|entry| offset_entry(base, entry)), base).collect();
     let entries = Entries::<12>::read(path)?;
     if settings.index_sanity_check {
-        check_times(names, &entries)?;
+        check_times(paths, &entries)?;
         writeln!(out, "{path} passed sanity check.")?;
         return Ok(());
     }
     let mut previous = -1;
     for (offset, timestamp) in used(entries.iter().map(|entry| time_entry(base, entry)), base) {
-        let before = offsets.partition_point(|(known, _)| *known <= offset);
+        let before = offsets.partition_point(|(indexed, _)| *indexed <= offset);
         let from = before.checked_sub(1).map_or(0, |index| offsets[index].1);
         match entry_with(&log, u64::try_from(from).unwrap_or(0), offset)? {
-            Some(found) if found.last_offset() == offset => {
-                let largest = found.max_record_timestamp()?;
+            Some(batch) if batch.last_offset() == offset => {
+                let largest = batch.max_record_timestamp()?;
                 if largest != timestamp {
                     problems.timestamps.of(absolute).push((timestamp, largest));
                 }
@@ -160,7 +160,7 @@ pub(super) fn dump_times(
                 }
             }
             other => {
-                let last = other.map_or(-1, |found| found.last_offset());
+                let last = other.map_or(-1, |batch| batch.last_offset());
                 problems.not_found.of(absolute).push((offset, last));
             }
         }
@@ -177,22 +177,22 @@ fn corrupt<T>(text: String) -> Result<T> {
 }
 
 /// Fails if a broker would not accept the time index.
-fn check_times(names: &IndexPaths<'_>, entries: &Entries<12>) -> Result<()> {
-    let IndexPaths { absolute, base, .. } = *names;
+fn check_times(paths: &IndexPaths<'_>, entries: &Entries<12>) -> Result<()> {
+    let IndexPaths { absolute, base, .. } = *paths;
     let mut all = entries.iter().map(|entry| time_entry(base, entry));
     let length = entries.0.len();
-    let found = "Corrupt time index found, time index file";
+    let prefix = "Corrupt time index found, time index file";
     if let Some((first_offset, first)) = all.next() {
         let (offset, timestamp) = all.next_back().unwrap_or((first_offset, first));
         if timestamp < first {
             return corrupt(format!(
-                "{found} ({absolute}) has non-zero size but the last timestamp is {timestamp} which is less than the \
+                "{prefix} ({absolute}) has non-zero size but the last timestamp is {timestamp} which is less than the \
                  first timestamp {first}"
             ));
         }
         if offset < base {
             return corrupt(format!(
-                "{found} ({absolute}) has non-zero size but the last offset is {offset} which is less than the first \
+                "{prefix} ({absolute}) has non-zero size but the last offset is {offset} which is less than the first \
                  offset {base}"
             ));
         }

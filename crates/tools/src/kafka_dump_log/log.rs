@@ -31,20 +31,20 @@ pub(super) fn dump(
 ) -> Result<()> {
     let segment = Segment::open(path)?;
     let end = settings.max_bytes.map_or(segment.size(), |limit| limit.min(segment.size()));
-    let mut records = RecordPrinter { settings, problems, file: absolute, last_offset: -1, out };
+    let mut printer = RecordPrinter { settings, problems, file: absolute, last_offset: -1, out };
     let mut position = 0;
     while let Some(entry) = segment.entry(position, end)? {
         match &entry {
             Entry::Batch(batch) => {
-                batch_line(batch, position, records.out)?;
+                batch_line(batch, position, printer.out)?;
                 if settings.deep {
-                    records.batch(batch).with_context(|| format!("{path}, position {position}"))?;
+                    printer.print_batch(batch).with_context(|| format!("{path}, position {position}"))?;
                 }
             }
             Entry::Legacy(message) => {
-                message_line(message, position, records.out)?;
+                message_line(message, position, printer.out)?;
                 if settings.deep {
-                    records.message(message).with_context(|| format!("{path}, position {position}"))?;
+                    printer.print_message(message).with_context(|| format!("{path}, position {position}"))?;
                 }
             }
         }
@@ -88,7 +88,7 @@ fn batch_line(batch: &Batch, position: u64, out: &mut dyn Write) -> Result<()> {
 }
 
 fn message_line(message: &Message, position: u64, out: &mut dyn Write) -> Result<()> {
-    let physical = BatchSummary {
+    let summary = BatchSummary {
         position,
         timestamp_type: message.timestamp_type(),
         timestamp: message.timestamp,
@@ -98,7 +98,7 @@ fn message_line(message: &Message, position: u64, out: &mut dyn Write) -> Result
         crc: message.crc,
         valid: message.is_valid(),
     };
-    writeln!(out, "offset: {} {physical}", message.offset)?;
+    writeln!(out, "offset: {} {summary}", message.offset)?;
     Ok(())
 }
 
@@ -145,16 +145,16 @@ struct RecordPrinter<'a> {
 }
 
 impl RecordPrinter<'_> {
-    fn batch(&mut self, batch: &Batch) -> Result<()> {
+    fn print_batch(&mut self, batch: &Batch) -> Result<()> {
         let header = &batch.header;
         let mut records = batch.records()?;
         while let Some(record) = records.try_next()? {
             self.check_for_gap(record.offset);
             if !self.settings.skip_metadata {
-                self.metadata(header, &record)?;
+                self.print_metadata(header, &record)?;
             }
             if !header.is_control() {
-                self.contents(RecordContents {
+                self.print_contents(RecordContents {
                     offset: record.offset,
                     key: record.key,
                     value: record.value,
@@ -165,7 +165,7 @@ impl RecordPrinter<'_> {
         Ok(())
     }
 
-    fn message(&mut self, message: &Message) -> Result<()> {
+    fn print_message(&mut self, message: &Message) -> Result<()> {
         let kind = timestamp_name(message.timestamp_type());
         for record in message.records()? {
             let Message { offset, timestamp, crc, .. } = record;
@@ -173,16 +173,16 @@ impl RecordPrinter<'_> {
             let value = record.value.as_deref();
             self.check_for_gap(offset);
             if !self.settings.skip_metadata {
-                let keys = size(key);
-                let values = size(value);
+                let key_size = size(key);
+                let value_size = size(value);
                 let valid = record.is_valid();
                 write!(
                     self.out,
-                    "{INDENT} offset: {offset} {kind}: {timestamp} keySize: {keys} valueSize: {values} \
+                    "{INDENT} offset: {offset} {kind}: {timestamp} keySize: {key_size} valueSize: {value_size} \
                      isValid: {valid} crc: {crc}"
                 )?;
             }
-            self.contents(RecordContents { offset, key, value })?;
+            self.print_contents(RecordContents { offset, key, value })?;
             writeln!(self.out)?;
         }
         Ok(())
@@ -198,15 +198,15 @@ impl RecordPrinter<'_> {
 
     /// Prints a record's offset, timestamp, sizes, sequence number and header keys, and the contents of a
     /// control record.
-    fn metadata(&mut self, header: &BatchHeader, record: &RecordView<'_>) -> Result<()> {
+    fn print_metadata(&mut self, header: &BatchHeader, record: &RecordView<'_>) -> Result<()> {
         let RecordView { offset, timestamp, key, value, headers, .. } = *record;
         let kind = timestamp_name(Some(header.timestamp_type()));
-        let keys = size(key);
-        let values = size(value);
+        let key_size = size(key);
+        let value_size = size(value);
         let sequence = sequence(header, offset);
         write!(
             self.out,
-            "{INDENT} offset: {offset} {kind}: {timestamp} keySize: {keys} valueSize: {values} \
+            "{INDENT} offset: {offset} {kind}: {timestamp} keySize: {key_size} valueSize: {value_size} \
              sequence: {sequence} headerKeys: ["
         )?;
         for (index, header) in headers.enumerate() {
@@ -214,11 +214,11 @@ impl RecordPrinter<'_> {
             write!(self.out, "{comma}{}", String::from_utf8_lossy(header.key))?;
         }
         write!(self.out, "]")?;
-        if header.is_control() { self.control(record) } else { Ok(()) }
+        if header.is_control() { self.print_control(record) } else { Ok(()) }
     }
 
     /// Prints a record of a control batch. Unknown types are only named.
-    fn control(&mut self, record: &RecordView<'_>) -> Result<()> {
+    fn print_control(&mut self, record: &RecordView<'_>) -> Result<()> {
         let key = record.key.unwrap_or_default();
         let value = record.value.unwrap_or_default();
         let Some(kind) = ControlType::from_key(key)? else {
@@ -244,7 +244,7 @@ impl RecordPrinter<'_> {
     }
 
     /// Prints the key and the value, if the options select a decoder.
-    fn contents(&mut self, record: RecordContents<'_>) -> Result<()> {
+    fn print_contents(&mut self, record: RecordContents<'_>) -> Result<()> {
         let Some(decoder) = self.settings.decoder else { return Ok(()) };
         let mut prefix = if self.settings.skip_metadata { "| " } else { " " };
         let (key, value) = decoder.print(record)?;

@@ -10,7 +10,7 @@ use super::legacy::Message;
 use crate::exception::Exception;
 
 /// Length of an entry up to and including its magic byte, which is at the same position in all formats.
-const HEAD: u64 = 17;
+const PREFIX_LEN: u64 = 17;
 /// Bytes of an entry that its size field does not count.
 const LOG_OVERHEAD: u64 = 12;
 
@@ -78,12 +78,12 @@ impl Segment {
     /// The entry's size field is checked against the file size before memory is allocated.
     pub(super) fn entry(&self, position: u64, end: u64) -> Result<Option<Entry>> {
         let end = end.min(self.size);
-        if position.saturating_add(HEAD) >= end {
+        if position.saturating_add(PREFIX_LEN) >= end {
             return Ok(None);
         }
-        let mut head = [0; HEAD as usize];
-        self.read(&mut head, position)?;
-        let size = i32::from_be_bytes([head[8], head[9], head[10], head[11]]);
+        let mut prefix = [0; PREFIX_LEN as usize];
+        self.read(&mut prefix, position)?;
+        let size = i32::from_be_bytes([prefix[8], prefix[9], prefix[10], prefix[11]]);
         if size < MIN_SIZE {
             let class = "org.apache.kafka.common.errors.CorruptRecordException";
             let minimum = format!("smaller than minimum record overhead ({MIN_SIZE})");
@@ -97,10 +97,10 @@ impl Segment {
         let mut bytes = vec![0; usize::try_from(size)?];
         self.read(&mut bytes, position)?;
         let bytes = Bytes::from(bytes);
-        let place = || format!("{}, position {position}", self.path);
-        Ok(Some(match head[16] {
-            0 | 1 => Entry::Legacy(Message::parse(bytes).with_context(place)?),
-            _ => Entry::Batch(Batch::parse(&bytes, 0).with_context(place)?),
+        let location = || format!("{}, position {position}", self.path);
+        Ok(Some(match prefix[16] {
+            0 | 1 => Entry::Legacy(Message::parse(bytes).with_context(location)?),
+            _ => Entry::Batch(Batch::parse(&bytes, 0).with_context(location)?),
         }))
     }
 

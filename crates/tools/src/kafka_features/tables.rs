@@ -22,8 +22,8 @@ pub(super) fn levels_of(release: Release) -> Levels {
 }
 
 /// Prints the levels of a release.
-pub(super) fn version_mapping(call: &ParsedCommand, console: &mut Console) -> Result<(), String> {
-    let name = call.value("release-version").unwrap_or(LATEST.name);
+pub(super) fn version_mapping(command: &ParsedCommand, console: &mut Console) -> Result<(), String> {
+    let name = command.value("release-version").unwrap_or(LATEST.name);
     let release = parse_release(name)?;
     console.line(format_args!("{METADATA_VERSION}={} ({name})", release.level));
     let mut levels = levels_of(release);
@@ -36,9 +36,9 @@ pub(super) fn version_mapping(call: &ParsedCommand, console: &mut Console) -> Re
 }
 
 /// Prints the dependencies of each feature, up to the first unknown one.
-pub(super) fn dependencies(call: &ParsedCommand, console: &mut Console) -> Result<(), String> {
-    for given in call.values("feature") {
-        let (name, level) = parse_feature(given)?;
+pub(super) fn dependencies(command: &ParsedCommand, console: &mut Console) -> Result<(), String> {
+    for argument in command.values("feature") {
+        let (name, level) = parse_feature(argument)?;
         console.line(dependencies_of(name, level)?);
     }
     Ok(())

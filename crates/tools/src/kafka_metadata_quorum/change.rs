@@ -38,10 +38,10 @@ pub(super) async fn add(
                 .with_listeners(listeners.clone())
                 .with_timeout_ms(30_000)
         };
-        let answer = client.call("addRaftVoter", Destination::Controller, request, |_, answer| {
-            Exception::check(answer.error_code, answer.error_message.as_deref())
+        let response = client.call("addRaftVoter", Destination::Controller, request, |_, response| {
+            Exception::check(response.error_code, response.error_message.as_deref())
         });
-        answer.await.map_err(Exception::wrap_in_execution_exception)?;
+        response.await.map_err(Exception::wrap_in_execution_exception)?;
     }
     let listeners: Vec<_> = listeners
         .iter()
@@ -86,12 +86,12 @@ fn directory_id(properties: &Settings) -> Result<TopicId> {
 
 /// Returns the controller's listeners, with their advertised addresses if they have some.
 fn listeners(properties: &Settings) -> Result<Vec<Listener>> {
-    let mut known = Vec::new();
+    let mut configured = Vec::new();
     for key in ["advertised.listeners", "listeners"] {
         for listener in
             properties.get(key).unwrap_or_default().split(',').map(str::trim).filter(|one| !one.is_empty())
         {
-            known.push(parse_listener(listener)?);
+            configured.push(parse_listener(listener)?);
         }
     }
     let Some(names) = properties.get("controller.listener.names") else {
@@ -99,7 +99,7 @@ fn listeners(properties: &Settings) -> Result<Vec<Listener>> {
     };
     let find = |name: &str| {
         let name = name.to_uppercase();
-        let found = known.iter().find(|listener| *listener.name == *name).cloned();
+        let found = configured.iter().find(|listener| *listener.name == *name).cloned();
         found.ok_or_else(|| {
             Exception::terse(format!("Cannot find information about controller listener name: {name}"))
         })
@@ -139,10 +139,10 @@ pub(super) async fn remove(
             let request = RemoveRaftVoterRequest::default().with_cluster_id(None);
             request.with_voter_id(id).with_voter_directory_id(directory.0)
         };
-        let answer = client.call("removeRaftVoter", Destination::Controller, request, |_, answer| {
-            Exception::check(answer.error_code, answer.error_message.as_deref())
+        let response = client.call("removeRaftVoter", Destination::Controller, request, |_, response| {
+            Exception::check(response.error_code, response.error_message.as_deref())
         });
-        answer.await.map_err(Exception::wrap_in_execution_exception)?;
+        response.await.map_err(Exception::wrap_in_execution_exception)?;
     }
     // Kafka prints two spaces after the verb.
     let done = if dry_run { "DRY RUN of removing " } else { "Removed " };

@@ -66,16 +66,16 @@ pub(super) async fn status(client: &Client, console: &mut Console) -> Result<()>
 
 /// Returns how far the slowest voter is behind the leader, in records and in milliseconds. The time is -1 if
 /// it is unknown.
-fn largest_lag(voters: &[ReplicaState], ahead: &ReplicaState) -> (i64, i64) {
-    let Some(behind) = voters.iter().min_by_key(|voter| voter.log_end_offset) else {
+fn largest_lag(voters: &[ReplicaState], leader: &ReplicaState) -> (i64, i64) {
+    let Some(slowest) = voters.iter().min_by_key(|voter| voter.log_end_offset) else {
         return (0, 0);
     };
-    let lag = ahead.log_end_offset - behind.log_end_offset;
-    let times = (ahead.last_caught_up_timestamp, behind.last_caught_up_timestamp);
+    let lag = leader.log_end_offset - slowest.log_end_offset;
+    let times = (leader.last_caught_up_timestamp, slowest.last_caught_up_timestamp);
     match times {
-        _ if behind.replica_id == ahead.replica_id => (lag, 0),
+        _ if slowest.replica_id == leader.replica_id => (lag, 0),
         (-1, _) | (_, -1) => (lag, -1),
-        (ahead, behind) => (lag, ahead - behind),
+        (leader, slowest) => (lag, leader - slowest),
     }
 }
 
@@ -88,7 +88,7 @@ pub(super) async fn replication(client: &Client, human_readable: bool, console: 
         .into_iter()
         .chain(followers.map(|voter| (voter, "Follower")))
         .chain(quorum.state.observers.iter().map(|observer| (observer, "Observer")));
-    let head = [
+    let headings = [
         "NodeId",
         "DirectoryId",
         "LogEndOffset",
@@ -97,7 +97,7 @@ pub(super) async fn replication(client: &Client, human_readable: bool, console: 
         "LastCaughtUpTimestamp",
         "Status",
     ];
-    let mut rows = vec![head.map(str::to_owned)];
+    let mut rows = vec![headings.map(str::to_owned)];
     let time = |time, name| if human_readable { ago(time, name) } else { Ok(time.to_string()) };
     for (replica, status) in replicas {
         rows.push([

@@ -23,24 +23,24 @@ use crate::{
 ///
 /// # Errors
 /// A list is malformed, a topic does not exist, or there are too few brokers.
-pub(super) async fn generate(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let topics = partition_file::topics(given.value("topics-to-move-json-file")?.unwrap_or_default())?;
-    let ids = java::split(given.value("broker-list")?.unwrap_or_default(), ',');
+pub(super) async fn generate(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let topics = partition_file::topics(options.value("topics-to-move-json-file")?.unwrap_or_default())?;
+    let ids = java::split(options.value("broker-list")?.unwrap_or_default(), ',');
     let ids = ids.into_iter().map(java::parse_int).collect::<Result<Vec<_>, _>>()?;
-    let twice = repeated(&ids, |id| **id);
-    if !twice.is_empty() {
-        return Err(failed(format!("Broker list contains duplicate entries: {twice:?}")));
+    let duplicates = repeated(&ids, |id| **id);
+    if !duplicates.is_empty() {
+        return Err(failed(format!("Broker list contains duplicate entries: {duplicates:?}")));
     }
-    let twice = repeated(topics.iter().map(String::as_str), |name| java_string_hash(name));
-    if !twice.is_empty() {
-        let twice = twice.join(", ");
-        return Err(failed(format!("List of topics to reassign contains duplicate entries: [{twice}]")));
+    let duplicates = repeated(topics.iter().map(String::as_str), |name| java_string_hash(name));
+    if !duplicates.is_empty() {
+        let duplicates = duplicates.join(", ");
+        return Err(failed(format!("List of topics to reassign contains duplicate entries: [{duplicates}]")));
     }
-    let now = requests::existing_replicas(client, topics.iter().map(String::as_str).collect()).await?;
-    let dirs = log_dirs::current(client, &now).await?;
+    let current = requests::existing_replicas(client, topics.iter().map(String::as_str).collect()).await?;
+    let dirs = log_dirs::current(client, &current).await?;
     let nodes = client.cluster().await.map_err(Exception::from_future)?.nodes;
-    let proposed = propose(&now, &usable(&nodes, &ids, !given.has("disable-rack-aware"))?)?;
-    console.line(format_args!("Current partition replica assignment\n{}\n", to_json(&now, &dirs)));
+    let proposed = propose(&current, &usable(&nodes, &ids, !options.has("disable-rack-aware"))?)?;
+    console.line(format_args!("Current partition replica assignment\n{}\n", to_json(&current, &dirs)));
     console.line("Proposed partition reassignment configuration");
     console.line(to_json(&proposed, &Dirs::new()));
     Ok(())
@@ -64,17 +64,17 @@ fn usable(nodes: &[Node], ids: &[NodeId], by_rack: bool) -> Result<Vec<UsableBro
 }
 
 /// Computes a new placement for each topic. All its partitions get the replication factor of partition 0.
-fn propose(now: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment> {
+fn propose(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment> {
     let refused = |text: &str| Exception::from_code(ErrorCode::INVALID_REPLICATION_FACTOR, Some(text));
     let mut proposed = Assignment::new();
     let mut rng = random();
-    for (topic, indexes) in by_topic(now.keys()) {
+    for (topic, indexes) in by_topic(current.keys()) {
         if brokers.is_empty() {
             return Err(refused(
                 "All brokers are currently fenced, or have all their log directories cordoned.",
             ));
         }
-        let factor = now.get(&TopicPartition::new(topic, 0)).map_or(0, Vec::len);
+        let factor = current.get(&TopicPartition::new(topic, 0)).map_or(0, Vec::len);
         let spec = PlacementSpec {
             partitions: i32::try_from(indexes.len()).unwrap_or(i32::MAX),
             replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),

@@ -46,20 +46,20 @@ impl ReplicaLogDirs {
         for replica in replicas {
             brokers.entry(replica.broker).or_default().push(&replica.at);
         }
-        let mut places = Self::default();
+        let mut replica_dirs = Self::default();
         for (broker, partitions) in brokers {
-            places.ask(client, broker, &partitions).await.map_err(Exception::from_future)?;
+            replica_dirs.query_broker(client, broker, &partitions).await.map_err(Exception::from_future)?;
         }
-        Ok(places)
+        Ok(replica_dirs)
     }
 
-    async fn ask(
+    async fn query_broker(
         &mut self,
         client: &Client,
         broker: NodeId,
-        wanted: &[&TopicPartition],
+        partitions: &[&TopicPartition],
     ) -> Result<(), Error> {
-        for dir in client.log_dirs(broker, Some(wanted)).await? {
+        for dir in client.log_dirs(broker, Some(partitions)).await? {
             for topic in &dir.topics {
                 for one in &topic.partitions {
                     let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
@@ -153,8 +153,8 @@ pub(super) async fn start(
 }
 
 /// Asks one broker to move its replicas. Returns those that it has accepted.
-async fn start_on(client: &Client, broker: NodeId, wanted: &Dirs) -> Result<BTreeSet<Replica>> {
-    let own: Vec<_> = wanted.iter().filter(|(replica, _)| replica.broker == broker).collect();
+async fn start_on(client: &Client, broker: NodeId, targets: &Dirs) -> Result<BTreeSet<Replica>> {
+    let own: Vec<_> = targets.iter().filter(|(replica, _)| replica.broker == broker).collect();
     let Some((first, _)) = own.first() else { return Ok(BTreeSet::new()) };
     let dirs: Vec<_> = own.iter().map(|(replica, dir)| (&replica.at, dir.as_str())).collect();
     let refused = |replica: &Replica, error: Error| {

@@ -22,8 +22,8 @@ use crate::{
 pub(super) const SAME_FACTOR: &str = "disallow-replication-factor-change";
 
 /// Returns how long to wait for moves between log directories to start.
-fn timeout(given: &ParsedOptions) -> Result<Duration> {
-    let millis: i64 = given.number("timeout")?.unwrap_or(10_000);
+fn timeout(options: &ParsedOptions) -> Result<Duration> {
+    let millis: i64 = options.number("timeout")?.unwrap_or(10_000);
     Ok(Duration::from_millis(millis.try_into().unwrap_or(0)))
 }
 
@@ -31,24 +31,24 @@ fn timeout(given: &ParsedOptions) -> Result<Duration> {
 ///
 /// # Errors
 /// The plan does not match the cluster, other reassignments are in progress, or the cluster returns an error.
-pub(super) async fn execute(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let limit = |name| given.number::<i64>(name).map(|rate| rate.filter(|rate| *rate >= 0));
+pub(super) async fn execute(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let limit = |name| options.number::<i64>(name).map(|rate| rate.filter(|rate| *rate >= 0));
     let rate = limit("throttle")?;
     let dir_rate = limit("replica-alter-log-dirs-throttle")?;
-    let timeout = timeout(given)?;
-    let plan = Plan::read(given)?;
+    let timeout = timeout(options)?;
+    let plan = Plan::read(options)?;
     plan.check()?;
-    let wanted = plan.assignment();
+    let targets = plan.assignment();
     let running = requests::running(client).await?;
-    if !running.is_empty() && !given.has("additional") {
+    if !running.is_empty() && !options.has("additional") {
         return Err(Exception::terse(
             "Cannot execute because there is an existing partition assignment.  Use --additional to override \
              this and create a new partition assignment in addition to the existing one. The --additional \
              flag can also be used to change the throttle by resubmitting the current reassignment.",
         ));
     }
-    let now = current_assignment(client, &wanted).await?;
-    let rollback = to_json(&now, &log_dirs::current(client, &now).await?);
+    let current = current_assignment(client, &targets).await?;
+    let rollback = to_json(&current, &log_dirs::current(client, &current).await?);
     console.line(format_args!("Current partition replica assignment\n\n{rollback}\n"));
     console.line("Save this to use as the --reassignment-json-file option during rollback");
     if rate.or(dir_rate).is_some() {
@@ -61,35 +61,36 @@ pub(super) async fn execute(client: &Client, given: &ParsedOptions, console: &mu
     // change.
     console.flush();
     if let Some(rate) = rate {
-        throttles::limit_brokers(client, &running, &wanted, &now, rate).await?;
+        throttles::limit_brokers(client, &running, &targets, &current, rate).await?;
         console.line(format_args!("The inter-broker throttle limit was set to {rate} B/s"));
     }
     if let Some(rate) = dir_rate {
         throttles::limit_dirs(client, &plan.dirs, rate).await?;
         console.line(format_args!("The replica-alter-dir throttle limit was set to {rate} B/s"));
     }
-    let errors = requests::reassign(client, &wanted, given.has(SAME_FACTOR)).await;
+    let errors = requests::reassign(client, &targets, options.has(SAME_FACTOR)).await;
     if !errors.is_empty() {
         return Err(Exception::terse(format!("Error reassigning partition(s):\n{}", errors.join("\n"))));
     }
-    let s = plural(wanted.len());
-    let all = commas(wanted.keys());
+    let s = plural(targets.len());
+    let all = commas(targets.keys());
     console.line(format_args!("Successfully started partition reassignment{s} for {all}"));
     log_dirs::start(client, plan.dirs, timeout, console).await
 }
 
-/// Returns the current replicas of the partitions in `wanted`. Fails unless all brokers in `wanted` are live
-/// and all its partitions exist.
-async fn current_assignment(client: &Client, wanted: &Assignment) -> Result<Assignment> {
+/// Returns the current replicas of the partitions in `targets`. Fails unless all brokers in `targets` are
+/// live and all its partitions exist.
+async fn current_assignment(client: &Client, targets: &Assignment) -> Result<Assignment> {
     let brokers = requests::brokers(client).await?;
-    if let Some(id) = wanted.values().flatten().filter(|id| !brokers.contains(id)).min() {
+    if let Some(id) = targets.values().flatten().filter(|id| !brokers.contains(id)).min() {
         return Err(failed(format!("Unknown broker id {id}")));
     }
-    let mut now = requests::existing_replicas(client, wanted.keys().map(|at| &*at.topic).collect()).await?;
-    now.retain(|at, _| wanted.contains_key(at));
-    let missing: Vec<_> = wanted.keys().filter(|at| !now.contains_key(at)).cloned().collect();
+    let mut current =
+        requests::existing_replicas(client, targets.keys().map(|at| &*at.topic).collect()).await?;
+    current.retain(|at, _| targets.contains_key(at));
+    let missing: Vec<_> = targets.keys().filter(|at| !current.contains_key(at)).cloned().collect();
     if missing.is_empty() {
-        return Ok(now);
+        return Ok(current);
     }
     let missing = java::join(&java::partition_order(missing, |at| at), ", ");
     Err(requests::unknown(&format!("Unable to find partition: {missing}")))
@@ -99,16 +100,16 @@ async fn current_assignment(client: &Client, wanted: &Assignment) -> Result<Assi
 ///
 /// # Errors
 /// The plan is malformed, or the cluster returns an error.
-pub(super) async fn verify(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let plan = Plan::read(given)?;
-    let wanted = plan.assignment();
+pub(super) async fn verify(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let plan = Plan::read(options)?;
+    let targets = plan.assignment();
     let running = requests::running(client).await?;
-    let resting: BTreeSet<_> =
-        wanted.keys().filter(|at| !running.contains_key(at)).map(|at| &*at.topic).collect();
-    let (now, _) = requests::replicas(client, resting).await?;
+    let topics_to_describe: BTreeSet<_> =
+        targets.keys().filter(|at| !running.contains_key(at)).map(|at| &*at.topic).collect();
+    let (current, _) = requests::replicas(client, topics_to_describe).await?;
     console.line("Status of partition reassignment:");
-    for (at, target) in &wanted {
-        let replicas = now.get(at).map_or(&[][..], Vec::as_slice);
+    for (at, target) in &targets {
+        let replicas = current.get(at).map_or(&[][..], Vec::as_slice);
         if running.contains_key(at) {
             console.line(format_args!("Reassignment of partition {at} is still in progress."));
         } else if replicas == target {
@@ -123,12 +124,12 @@ pub(super) async fn verify(client: &Client, given: &ParsedOptions, console: &mut
         }
     }
     console.flush();
-    let places = ReplicaLogDirs::of(client, plan.dirs.keys()).await?;
-    let lines: Vec<_> = plan.dirs.iter().map(|(replica, dir)| places.progress(replica, dir)).collect();
+    let replica_dirs = ReplicaLogDirs::of(client, plan.dirs.keys()).await?;
+    let lines: Vec<_> = plan.dirs.iter().map(|(replica, dir)| replica_dirs.progress(replica, dir)).collect();
     console.line(lines.join("\n"));
-    let is_done = running.is_empty() && plan.dirs.keys().all(|replica| places.is_settled(replica));
-    if is_done && !given.has("preserve-throttles") {
-        throttles::clear(client, &wanted, console).await?;
+    let is_done = running.is_empty() && plan.dirs.keys().all(|replica| replica_dirs.is_settled(replica));
+    if is_done && !options.has("preserve-throttles") {
+        throttles::clear(client, &targets, console).await?;
     }
     Ok(())
 }
@@ -137,12 +138,12 @@ pub(super) async fn verify(client: &Client, given: &ParsedOptions, console: &mut
 ///
 /// # Errors
 /// The plan is malformed, or the cluster returns an error.
-pub(super) async fn cancel(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let timeout = timeout(given)?;
-    let plan = Plan::read(given)?;
-    let wanted = plan.assignment();
+pub(super) async fn cancel(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let timeout = timeout(options)?;
+    let plan = Plan::read(options)?;
+    let targets = plan.assignment();
     let mut running = requests::running(client).await?;
-    running.retain(|at, one| wanted.contains_key(at) && !(one.adding.is_empty() && one.removing.is_empty()));
+    running.retain(|at, one| targets.contains_key(at) && !(one.adding.is_empty() && one.removing.is_empty()));
     if running.is_empty() {
         console.line("None of the specified partition reassignments are active.");
     } else {
@@ -169,8 +170,8 @@ pub(super) async fn cancel(client: &Client, given: &ParsedOptions, console: &mut
         console.bytes(b"None of the specified partition moves are active.");
     }
     log_dirs::start(client, back, timeout, console).await?;
-    if !given.has("preserve-throttles") {
-        throttles::clear(client, &wanted, console).await?;
+    if !options.has("preserve-throttles") {
+        throttles::clear(client, &targets, console).await?;
     }
     Ok(())
 }

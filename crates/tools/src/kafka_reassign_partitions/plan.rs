@@ -54,8 +54,8 @@ impl Plan {
     ///
     /// # Errors
     /// The file cannot be read, or is malformed.
-    pub(super) fn read(given: &ParsedOptions) -> Result<Self> {
-        let targets = partition_file::targets(given.value(PLAN)?.unwrap_or_default())?;
+    pub(super) fn read(options: &ParsedOptions) -> Result<Self> {
+        let targets = partition_file::targets(options.value(PLAN)?.unwrap_or_default())?;
         let mut dirs = Dirs::new();
         for TargetAssignment { partition: at, replicas, log_dirs } in &targets {
             let Some(log_dirs) = log_dirs else { continue };
@@ -88,17 +88,18 @@ impl Plan {
         if self.targets.iter().any(|target| target.replicas.is_empty()) {
             return Err(failed("Partition replica list cannot be empty"));
         }
-        let twice =
+        let duplicates =
             repeated(self.targets.iter().map(|target| &target.partition), |at| java::partition_hash(at));
-        if !twice.is_empty() {
-            let twice = commas(twice);
+        if !duplicates.is_empty() {
+            let duplicates = commas(duplicates);
             return Err(failed(format!(
-                "Partition reassignment contains duplicate topic partitions: {twice}"
+                "Partition reassignment contains duplicate topic partitions: {duplicates}"
             )));
         }
         let wrong = self.targets.iter().filter_map(|TargetAssignment { partition: at, replicas, .. }| {
-            let twice = repeated(replicas, |id| **id);
-            (!twice.is_empty()).then(|| format!("{at} contains multiple entries for {}", commas(twice)))
+            let duplicates = repeated(replicas, |id| **id);
+            (!duplicates.is_empty())
+                .then(|| format!("{at} contains multiple entries for {}", commas(duplicates)))
         });
         match wrong.collect::<Vec<_>>().join(". ") {
             wrong if wrong.is_empty() => Ok(()),
@@ -112,8 +113,8 @@ impl Plan {
 /// Returns the elements that occur more than once, in the order of a Java `HashSet`.
 pub(super) fn repeated<T: Ord + Copy>(all: impl IntoIterator<Item = T>, hash: impl Fn(&T) -> i32) -> Vec<T> {
     let mut seen = BTreeSet::new();
-    let twice: BTreeSet<T> = all.into_iter().filter(|one| !seen.insert(*one)).collect_tree();
-    java::hash_order(twice.into_iter().collect(), java::DEFAULT_CAPACITY, hash)
+    let duplicates: BTreeSet<T> = all.into_iter().filter(|one| !seen.insert(*one)).collect_tree();
+    java::hash_order(duplicates.into_iter().collect(), java::DEFAULT_CAPACITY, hash)
 }
 
 /// Returns an assignment with its log directories in the JSON format of the plan.

@@ -40,14 +40,14 @@ pub(super) async fn replicas<'a>(
     let describe = |name: &'a str| async move {
         (name, client.describe_topics(&[name.to_owned()], PARTITIONS_PER_RESPONSE).await)
     };
-    let mut answers = stream::iter(topics).map(describe).buffered(AT_ONCE);
-    let mut found = Assignment::new();
+    let mut responses = stream::iter(topics).map(describe).buffered(AT_ONCE);
+    let mut assignment = Assignment::new();
     let mut missing = None;
-    while let Some((name, answer)) = answers.next().await {
-        match answer {
+    while let Some((name, response)) = responses.next().await {
+        match response {
             Ok(topics) => {
                 let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
-                found.extend(partitions.map(|one| (TopicPartition::new(name, one.index), one.replicas)));
+                assignment.extend(partitions.map(|one| (TopicPartition::new(name, one.index), one.replicas)));
             }
             Err(error) if error.code() == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
                 missing = missing.or(Some(name))
@@ -55,13 +55,13 @@ pub(super) async fn replicas<'a>(
             Err(error) => return Err(Exception::from_future(error)),
         }
     }
-    Ok((found, missing))
+    Ok((assignment, missing))
 }
 
 /// Same as [`replicas`], but fails if a topic does not exist.
 pub(super) async fn existing_replicas(client: &Client, topics: BTreeSet<&str>) -> Result<Assignment> {
     match replicas(client, topics).await? {
-        (found, None) => Ok(found),
+        (assignment, None) => Ok(assignment),
         (_, Some(name)) => Err(unknown(&format!("Topic {name} not found."))),
     }
 }
@@ -74,10 +74,10 @@ pub(super) fn unknown(text: &str) -> Exception {
 /// Starts reassignments. An empty replica list cancels the partition's reassignment. With `same_factor`, the
 /// controller rejects a change of the replication factor (KIP-860). Returns an error line for each partition
 /// that has failed.
-pub(super) async fn reassign(client: &Client, wanted: &Assignment, same_factor: bool) -> Vec<String> {
-    let for_all = |error: Error| wanted.keys().map(|at| (at.clone(), Err(error.clone()))).collect();
-    let refuse = if same_factor { ReassignmentCheck::OtherFactor } else { ReassignmentCheck::Invalid };
-    let outcomes = client.reassign(wanted, refuse).await.unwrap_or_else(for_all);
+pub(super) async fn reassign(client: &Client, targets: &Assignment, same_factor: bool) -> Vec<String> {
+    let for_all = |error: Error| targets.keys().map(|at| (at.clone(), Err(error.clone()))).collect();
+    let check = if same_factor { ReassignmentCheck::OtherFactor } else { ReassignmentCheck::Invalid };
+    let outcomes = client.reassign(targets, check).await.unwrap_or_else(for_all);
     let errors: BTreeMap<_, _> =
         outcomes.into_iter().filter_map(|(at, it)| Some((at, it.err()?))).collect_tree();
     errors.into_iter().map(|(at, error)| format!("{at}: {}", Exception::from(error))).collect()

@@ -31,27 +31,29 @@ type SendersAndReceivers = [BTreeSet<NodeId>; 2];
 
 /// Returns the senders and receivers of both running and requested moves. Replicas that a running move is
 /// adding cannot be senders yet.
-fn sides<'a>(
+fn senders_and_receivers<'a>(
     running: &'a Moves,
-    wanted: &'a Assignment,
-    now: &Assignment,
+    targets: &'a Assignment,
+    current: &Assignment,
 ) -> BTreeMap<&'a TopicPartition, SendersAndReceivers> {
     let set = |ids: &[NodeId]| ids.iter().copied().collect::<BTreeSet<_>>();
     let mut all = BTreeMap::new();
     for (at, one) in running {
         all.insert(at, [&set(&one.replicas) - &set(&one.adding), set(&one.adding)]);
     }
-    for (at, replicas) in wanted {
+    for (at, replicas) in targets {
         let [senders, receivers] = all
             .entry(at)
-            .or_insert_with(|| [now.get(at).map(|ids| set(ids)).unwrap_or_default(), BTreeSet::new()]);
+            .or_insert_with(|| [current.get(at).map(|ids| set(ids)).unwrap_or_default(), BTreeSet::new()]);
         *receivers = &set(replicas) - senders;
     }
     all
 }
 
 /// Returns the values of [`REPLICAS`] for each topic.
-fn lists<'a>(sides: &BTreeMap<&'a TopicPartition, SendersAndReceivers>) -> BTreeMap<&'a str, [String; 2]> {
+fn throttled_replica_lists<'a>(
+    sides: &BTreeMap<&'a TopicPartition, SendersAndReceivers>,
+) -> BTreeMap<&'a str, [String; 2]> {
     let mut topics: BTreeMap<&str, [BTreeSet<String>; 2]> = BTreeMap::new();
     for (at, sides) in sides {
         for (list, brokers) in topics.entry(&at.topic).or_default().iter_mut().zip(sides) {
@@ -61,7 +63,7 @@ fn lists<'a>(sides: &BTreeMap<&'a TopicPartition, SendersAndReceivers>) -> BTree
     topics.into_iter().map(|(topic, lists)| (topic, lists.map(commas))).collect_tree()
 }
 
-/// Throttles running and requested moves between brokers to `rate` bytes per second. `now` is the current
+/// Throttles running and requested moves between brokers to `rate` bytes per second. `current` is the current
 /// assignment.
 ///
 /// # Errors
@@ -69,12 +71,12 @@ fn lists<'a>(sides: &BTreeMap<&'a TopicPartition, SendersAndReceivers>) -> BTree
 pub(super) async fn limit_brokers(
     client: &Client,
     running: &Moves,
-    wanted: &Assignment,
-    now: &Assignment,
+    targets: &Assignment,
+    current: &Assignment,
     rate: i64,
 ) -> Result<()> {
-    let sides = sides(running, wanted, now);
-    let topics = lists(&sides).into_iter().map(|(topic, lists)| {
+    let sides = senders_and_receivers(running, targets, current);
+    let topics = throttled_replica_lists(&sides).into_iter().map(|(topic, lists)| {
         let values = REPLICAS.into_iter().map(str::to_owned).zip(lists.map(Some));
         (Resource::new(ConfigScope::Topic, topic), values.collect())
     });
@@ -87,8 +89,8 @@ pub(super) async fn limit_brokers(
 ///
 /// # Errors
 /// The cluster returns an error.
-pub(super) async fn limit_dirs(client: &Client, wanted: &Dirs, rate: i64) -> Result<()> {
-    let brokers: BTreeSet<_> = wanted.keys().map(|replica| replica.broker).collect();
+pub(super) async fn limit_dirs(client: &Client, targets: &Dirs, rate: i64) -> Result<()> {
+    let brokers: BTreeSet<_> = targets.keys().map(|replica| replica.broker).collect();
     apply(client, changes(ConfigScope::Broker, brokers, &[DIR_RATE], Some(rate))).await
 }
 
@@ -96,15 +98,15 @@ pub(super) async fn limit_dirs(client: &Client, wanted: &Dirs, rate: i64) -> Res
 ///
 /// # Errors
 /// The cluster returns an error.
-pub(super) async fn clear(client: &Client, wanted: &Assignment, console: &mut Console) -> Result<()> {
+pub(super) async fn clear(client: &Client, targets: &Assignment, console: &mut Console) -> Result<()> {
     let mut brokers = requests::brokers(client).await?;
-    brokers.extend(wanted.values().flatten());
+    brokers.extend(targets.values().flatten());
     let brokers = java::hash_order(brokers.into_iter().collect(), java::DEFAULT_CAPACITY, |id| *id);
     let s = plural(brokers.len());
     console.line(format_args!("Clearing broker-level throttles on broker{s} {}", commas(&brokers)));
     console.flush();
     apply(client, changes(ConfigScope::Broker, brokers, &[RATES[0], RATES[1], DIR_RATE], None)).await?;
-    let topics: BTreeSet<&str> = wanted.keys().map(|at| &*at.topic).collect();
+    let topics: BTreeSet<&str> = targets.keys().map(|at| &*at.topic).collect();
     let topics =
         java::hash_order(topics.into_iter().collect(), java::DEFAULT_CAPACITY, |name| java_string_hash(name));
     let s = plural(topics.len());
@@ -141,9 +143,12 @@ mod tests {
         let at = |partition| TopicPartition::new("a", partition);
         let to_3 = || Reassignment { replicas: vec![3, 1, 2], adding: vec![3], removing: vec![2] };
         let running = Moves::from([(at(0), to_3()), (at(2), to_3())]);
-        let wanted = Assignment::from([(at(0), vec![1, 4]), (at(10), vec![2, 5])]);
-        let now = Assignment::from([(at(0), vec![3, 1, 2]), (at(10), vec![2])]);
+        let targets = Assignment::from([(at(0), vec![1, 4]), (at(10), vec![2, 5])]);
+        let current = Assignment::from([(at(0), vec![3, 1, 2]), (at(10), vec![2])]);
         let expected = ["0:1,0:2,10:2,2:1,2:2", "0:4,10:5,2:3"].map(str::to_owned);
-        assert_eq!(lists(&sides(&running, &wanted, &now)), BTreeMap::from([("a", expected)]));
+        assert_eq!(
+            throttled_replica_lists(&senders_and_receivers(&running, &targets, &current)),
+            BTreeMap::from([("a", expected)])
+        );
     }
 }

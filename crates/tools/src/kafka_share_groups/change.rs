@@ -19,8 +19,8 @@ use crate::{
     table::{Table, Width},
 };
 
-pub(super) async fn delete(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let ids: BTreeSet<String> = SHARE.ids(client, given).await?.into_iter().collect();
+pub(super) async fn delete(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let ids: BTreeSet<String> = SHARE.ids(client, options).await?.into_iter().collect();
     // Check the group type first, because DeleteGroups would also delete groups of other types.
     let listed = SHARE.all(client).await?;
     let mut outcomes = Vec::new();
@@ -42,11 +42,11 @@ pub(super) async fn delete(client: &Client, given: &ParsedOptions, console: &mut
 /// Deletes a group's offsets for whole topics, and prints the outcome for each topic.
 pub(super) async fn delete_offsets(
     client: &Client,
-    given: &ParsedOptions,
+    options: &ParsedOptions,
     console: &mut Console,
 ) -> Result<()> {
-    let id = given.value("group")?.unwrap_or_default();
-    let mut topics = given.values("topic");
+    let id = options.value("group")?.unwrap_or_default();
+    let mut topics = options.values("topic");
     topics.sort_unstable();
     topics.dedup();
     let outcome = client.delete_share_offsets(id, &topics).await.map_err(Exception::from);
@@ -80,25 +80,25 @@ pub(super) async fn delete_offsets(
 /// Prints the new start offsets of a group that is empty or does not exist, and sets them with `--execute`.
 pub(super) async fn reset_offsets(
     client: &Client,
-    given: &ParsedOptions,
+    options: &ParsedOptions,
     console: &mut Console,
 ) -> Result<(), Exit> {
-    let id = given.value("group")?.unwrap_or_default();
+    let id = options.value("group")?.unwrap_or_default();
     match client.share_group(id).await.map_err(Exception::from) {
         Ok(group) if ["Empty", "Dead"].contains(&group.group_state.as_str()) => {}
         Ok(_) => return Err(Exit::refused(format!("Share group '{id}' is not empty.\n"))),
         Err(error) if error.code == ErrorCode::GROUP_ID_NOT_FOUND => {}
         Err(error) => return Err(Exit::refused(format!("{error}\n"))),
     }
-    let partitions = match given.has("topic") {
-        true => selected_partitions(client, given, "topic").await?,
+    let partitions = match options.has("topic") {
+        true => selected_partitions(client, options, "topic").await?,
         false => client.share_progress(id).await?.into_keys().collect(),
     };
     check_partitions(client, &partitions).await?;
-    let offsets = Reset { client, given, id, partitions: &partitions, console }.choose().await?;
-    if given.has("execute") && !offsets.is_empty() {
+    let offsets = Reset { client, options, id, partitions: &partitions, console }.choose().await?;
+    if options.has("execute") && !offsets.is_empty() {
         client.set_start_offsets(id, &offsets).await?;
     }
-    show(&[(id.to_owned(), offsets)], given, WIDTHS, console);
+    show(&[(id.to_owned(), offsets)], options, WIDTHS, console);
     Ok(())
 }

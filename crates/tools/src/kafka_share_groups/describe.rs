@@ -17,21 +17,21 @@ use crate::{
     table::{Table, Width},
 };
 
-pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
+pub(super) async fn describe(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
     // Nothing is printed if one of the groups does not exist.
     let mut groups = BTreeMap::new();
-    for id in SHARE.ids(client, given).await? {
+    for id in SHARE.ids(client, options).await? {
         let group = client.share_group(&id).await.map_err(Exception::from_future)?;
         groups.insert(id, group);
     }
-    let verbose = given.has("verbose");
+    let verbose = options.has("verbose");
     for (id, group) in &groups {
-        if given.has("members") {
+        if options.has("members") {
             mention_inactive(id, group, console);
             if !group.members.is_empty() {
                 members(id, group, verbose).print_after_blank_line(console);
             }
-        } else if given.has("state") {
+        } else if options.has("state") {
             mention_inactive(id, group, console);
             let coordinator = client.coordinator(id).await.map_err(Exception::from_future)?;
             state(group, &coordinator, verbose).print_after_blank_line(console);

@@ -15,8 +15,8 @@ use crate::{
     options::ParsedOptions,
 };
 
-pub(super) async fn groups(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let ids: BTreeSet<String> = STREAMS.ids(client, given).await?.into_iter().collect();
+pub(super) async fn groups(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let ids: BTreeSet<String> = STREAMS.ids(client, options).await?.into_iter().collect();
     let listed = STREAMS.all(client).await?;
     let mut deleted = Vec::new();
     let mut failed = Vec::new();
@@ -28,7 +28,7 @@ pub(super) async fn groups(client: &Client, given: &ParsedOptions, console: &mut
             continue;
         }
         // Find the internal topics first, because the topology is deleted with the group.
-        let topics = match given.has("delete-all-internal-topics") {
+        let topics = match options.has("delete-all-internal-topics") {
             true => internal_topics(client, &id, console).await,
             false => Vec::new(),
         };
@@ -72,9 +72,10 @@ pub(super) async fn internal_topics(client: &Client, id: &str, console: &mut Con
             return Vec::new();
         }
     };
-    let parts = group.subtopologies.iter();
-    let topics =
-        parts.flat_map(|part| part.repartition_source_topics.iter().chain(&part.state_changelog_topics));
+    let subtopologies = group.subtopologies.iter();
+    let topics = subtopologies.flat_map(|subtopology| {
+        subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics)
+    });
     // A source topic can serve as the changelog of its own table.
     let names: BTreeSet<&str> =
         topics.map(|topic| topic.name.as_str()).filter(|name| !group.has_input(name)).collect();
@@ -102,8 +103,8 @@ fn has_internal_name(topic: &str, application: &str) -> bool {
     const JOINS: [&str; 2] =
         ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE"];
     let numbered = topic.strip_suffix("-topic").and_then(|rest| rest.rsplit_once('-'));
-    let is_join = numbered.is_some_and(|(head, number)| {
-        number.parse::<u64>().is_ok() && JOINS.into_iter().any(|join| head.ends_with(join))
+    let is_join = numbered.is_some_and(|(prefix, number)| {
+        number.parse::<u64>().is_ok() && JOINS.into_iter().any(|join| prefix.ends_with(join))
     });
     topic.starts_with(&format!("{application}-"))
         && (is_join || ENDS.into_iter().any(|end| topic.ends_with(end)))

@@ -17,11 +17,11 @@ use crate::{
     table::{Table, Width},
 };
 
-pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let verbose = given.has("verbose");
-    for id in STREAMS.ids(client, given).await? {
+pub(super) async fn describe(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let verbose = options.has("verbose");
+    for id in STREAMS.ids(client, options).await? {
         let group = client.streams_group(&id).await.map_err(Exception::from_future)?;
-        if given.has("state") {
+        if options.has("state") {
             match group.state.as_str() {
                 "Dead" => print_error(console, format_args!("Streams group '{id}' does not exist.")),
                 "Empty" => print_error(console, format_args!("Streams group '{id}' has no active members.")),
@@ -31,7 +31,7 @@ pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &m
             state(&group, &coordinator, verbose).print(console);
         } else if group.members.is_empty() {
             // Kafka's tool prints nothing, even if the group has offsets.
-        } else if given.has("members") {
+        } else if options.has("members") {
             members(&group, verbose).print(console);
         } else {
             offsets(client, &group, verbose)
@@ -105,9 +105,11 @@ fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
     let mut partitions = Vec::new();
     let mut seen = BTreeSet::new();
     for task in group.members.iter().flat_map(|member| &member.assignment.active_tasks) {
-        for part in group.subtopologies.iter().filter(|part| part.subtopology_id == task.subtopology_id) {
-            let internal = part.repartition_source_topics.iter().map(|topic| &topic.name);
-            for topic in part.source_topics.iter().chain(internal) {
+        for subtopology in
+            group.subtopologies.iter().filter(|subtopology| subtopology.subtopology_id == task.subtopology_id)
+        {
+            let internal = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+            for topic in subtopology.source_topics.iter().chain(internal) {
                 partitions
                     .extend(task.partitions.iter().map(|index| TopicPartition::new(topic.as_str(), *index)));
             }

@@ -16,10 +16,10 @@ use crate::{
     table::Width,
 };
 
-pub(super) async fn delete(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let id = given.value("group")?.unwrap_or_default();
-    if !given.has("all-input-topics") {
-        return delete_offsets(client, id, &given.values("input-topic"), console).await;
+pub(super) async fn delete(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let id = options.value("group")?.unwrap_or_default();
+    if !options.has("all-input-topics") {
+        return delete_offsets(client, id, &options.values("input-topic"), console).await;
     }
     let partitions = committed_inputs(client, id).await?;
     let values: Vec<String> = partitions.iter().map(|at| format!("{}:{}", at.topic, at.partition)).collect();
@@ -29,22 +29,26 @@ pub(super) async fn delete(client: &Client, given: &ParsedOptions, console: &mut
 
 /// Resets the offsets of each selected group that has no members. With `--execute`, it then deletes the
 /// internal topics that the options select.
-pub(super) async fn reset(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+pub(super) async fn reset(
+    client: &Client,
+    options: &ParsedOptions,
+    console: &mut Console,
+) -> Result<(), Exit> {
     let mut resets = Vec::new();
-    for id in java::map_order(STREAMS.ids(client, given).await?, |id| id) {
+    for id in java::map_order(STREAMS.ids(client, options).await?, |id| id) {
         let state = client.streams_group(&id).await.map(|group| group.state).map_err(Exception::from);
         let exists = state.is_ok();
         let mut offsets = Offsets::new();
         if is_inactive(&id, state, console)? {
-            let partitions = scope(client, given, &id, console).await?;
-            offsets = Reset { client, given, id: &id, partitions: &partitions, console }.run().await?;
-            if exists && given.has("execute") {
-                delete_topics(client, given, &id, console).await;
+            let partitions = scope(client, options, &id, console).await?;
+            offsets = Reset { client, options, id: &id, partitions: &partitions, console }.run().await?;
+            if exists && options.has("execute") {
+                delete_topics(client, options, &id, console).await;
             }
         }
         resets.push((id, offsets));
     }
-    show(&resets, given, [30, 30, 10, 15].map(Width::Fixed), console);
+    show(&resets, options, [30, 30, 10, 15].map(Width::Fixed), console);
     Ok(())
 }
 
@@ -59,14 +63,14 @@ async fn committed_inputs(client: &Client, id: &str) -> Result<Vec<TopicPartitio
 /// offset for one of them, it prints an error and returns an empty list.
 async fn scope(
     client: &Client,
-    given: &ParsedOptions,
+    options: &ParsedOptions,
     id: &str,
     console: &mut Console,
 ) -> Result<Vec<TopicPartition>, Exit> {
-    if given.has("all-input-topics") {
+    if options.has("all-input-topics") {
         return Ok(committed_inputs(client, id).await?);
     }
-    let partitions = selected_partitions(client, given, "input-topic").await?;
+    let partitions = selected_partitions(client, options, "input-topic").await?;
     check_partitions(client, &partitions).await?;
     let committed = client.committed(id).await.map_err(Exception::unchecked)?;
     if partitions.iter().all(|at| committed.contains_key(at)) {
@@ -77,10 +81,10 @@ async fn scope(
 }
 
 /// Deletes the internal topics that the options select. A failure is only printed.
-async fn delete_topics(client: &Client, given: &ParsedOptions, id: &str, console: &mut Console) {
-    let topics = match given.has("delete-all-internal-topics") {
+async fn delete_topics(client: &Client, options: &ParsedOptions, id: &str, console: &mut Console) {
+    let topics = match options.has("delete-all-internal-topics") {
         true => internal_topics(client, id, console).await,
-        false => given.values("delete-internal-topic").into_iter().map(str::to_owned).collect(),
+        false => options.values("delete-internal-topic").into_iter().map(str::to_owned).collect(),
     };
     if topics.is_empty() {
         return;

@@ -20,9 +20,9 @@ use crate::{
 /// Milliseconds that the controller may take for a change.
 const TIMEOUT: i32 = 30_000;
 
-pub(super) async fn create(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let name = given.value("topic")?.unwrap_or_default();
-    let topic = new_topic(given, name)?;
+pub(super) async fn create(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let name = options.value("topic")?.unwrap_or_default();
+    let topic = new_topic(options, name)?;
     if name.contains(['.', '_']) {
         console.line(
             "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could \
@@ -35,7 +35,7 @@ pub(super) async fn create(client: &Client, given: &ParsedOptions, console: &mut
     }
     match client.create_topic(topic, TIMEOUT).await.map_err(Exception::from) {
         Ok(()) => console.line(format_args!("Created topic {name}.")),
-        Err(error) if error.code == ErrorCode::TOPIC_ALREADY_EXISTS && given.has("if-not-exists") => {}
+        Err(error) if error.code == ErrorCode::TOPIC_ALREADY_EXISTS && options.has("if-not-exists") => {}
         Err(error) => return Err(error),
     }
     Ok(())
@@ -43,11 +43,11 @@ pub(super) async fn create(client: &Client, given: &ParsedOptions, console: &mut
 
 /// Builds the topic for CreateTopics. A missing partition count or replication factor is sent as -1, which
 /// selects the brokers' default.
-fn new_topic(given: &ParsedOptions, name: &str) -> Result<CreatableTopic> {
-    let partitions: Option<i32> = given.number("partitions")?;
-    let factor: Option<i32> = given.number("replication-factor")?;
-    let assignments = assignments(given)?;
-    let configs = configs(&given.values("config"))?;
+fn new_topic(options: &ParsedOptions, name: &str) -> Result<CreatableTopic> {
+    let partitions: Option<i32> = options.number("partitions")?;
+    let factor: Option<i32> = options.number("replication-factor")?;
+    let assignments = assignments(options)?;
+    let configs = configs(&options.values("config"))?;
     if factor.is_some_and(|factor| !(1..=i32::from(i16::MAX)).contains(&factor)) {
         return Err(Exception::illegal_argument(
             "The replication factor must be between 1 and 32767 inclusive",
@@ -80,7 +80,7 @@ fn configs(values: &[&str]) -> Result<Vec<(String, String)>> {
         validate_topic_override(key, value).map_err(|text| {
             match table::find(Scope::Topic, key).is_none() {
                 true => {
-                    crate::hints::key(key, table::nearest(Scope::Topic, key));
+                    crate::hints::suggest_key(key, table::nearest(Scope::Topic, key));
                     Exception::from_code(ErrorCode::INVALID_CONFIG, Some(&text))
                 }
                 false => Exception::new("org.apache.kafka.common.config.ConfigException", text),
@@ -93,24 +93,24 @@ fn configs(values: &[&str]) -> Result<Vec<(String, String)>> {
 }
 
 /// Parses `--replica-assignment`: the brokers of each partition.
-fn assignments(given: &ParsedOptions) -> Result<Vec<Vec<NodeId>>> {
-    let Some(text) = given.value("replica-assignment")?.filter(|text| !text.is_empty()) else {
+fn assignments(options: &ParsedOptions) -> Result<Vec<Vec<NodeId>>> {
+    let Some(text) = options.value("replica-assignment")?.filter(|text| !text.is_empty()) else {
         return Ok(Vec::new());
     };
     let mut all: Vec<Vec<NodeId>> = Vec::new();
     for (index, partition) in java::split(text, ',').into_iter().enumerate() {
         let parse = |id: &str| java::parse_int(id.trim());
         let brokers = java::split(partition, ':').into_iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        let mut twice: Vec<NodeId> = Vec::new();
+        let mut duplicates: Vec<NodeId> = Vec::new();
         for (at, id) in brokers.iter().enumerate() {
-            if brokers[..at].contains(id) && !twice.contains(id) {
-                twice.push(*id);
+            if brokers[..at].contains(id) && !duplicates.contains(id) {
+                duplicates.push(*id);
             }
         }
-        if !twice.is_empty() {
-            let twice = java::join(&twice, ",");
+        if !duplicates.is_empty() {
+            let duplicates = java::join(&duplicates, ",");
             return Err(failed(format!(
-                "Partition replica lists may not contain duplicate entries: {twice}"
+                "Partition replica lists may not contain duplicate entries: {duplicates}"
             )));
         }
         if all.first().is_some_and(|first| first.len() != brokers.len()) {
@@ -125,12 +125,12 @@ fn assignments(given: &ParsedOptions) -> Result<Vec<Vec<NodeId>>> {
 }
 
 /// Increases the partition count of the selected topics.
-pub(super) async fn alter(client: &Client, given: &ParsedOptions) -> Result<()> {
-    let count: i32 = given.number("partitions")?.unwrap_or_default();
-    let assignments = assignments(given)?;
-    configs(&given.values("config"))?;
-    let topics = selected(client, given).await?;
-    ensure_found(given, !topics.is_empty())?;
+pub(super) async fn alter(client: &Client, options: &ParsedOptions) -> Result<()> {
+    let count: i32 = options.number("partitions")?.unwrap_or_default();
+    let assignments = assignments(options)?;
+    configs(&options.values("config"))?;
+    let topics = selected(client, options).await?;
+    ensure_found(options, !topics.is_empty())?;
     if topics.is_empty() {
         return Ok(());
     }
@@ -151,9 +151,9 @@ pub(super) async fn alter(client: &Client, given: &ParsedOptions) -> Result<()> 
     Ok(client.create_partitions(topics, TIMEOUT).await?)
 }
 
-pub(super) async fn delete(client: &Client, given: &ParsedOptions) -> Result<()> {
-    let topics = selected(client, given).await?;
-    ensure_found(given, !topics.is_empty())?;
+pub(super) async fn delete(client: &Client, options: &ParsedOptions) -> Result<()> {
+    let topics = selected(client, options).await?;
+    ensure_found(options, !topics.is_empty())?;
     if topics.is_empty() {
         return Ok(());
     }

@@ -22,15 +22,15 @@ const PARTITIONS_PER_RESPONSE: i32 = 2000;
 /// Replicas that are being added and removed, by topic and partition.
 type Moves = BTreeMap<TopicPartition, Reassignment>;
 
-pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let mut topics = wanted(client, given).await?;
+pub(super) async fn describe(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let mut topics = describe_selected(client, options).await?;
     let source = current_broker_address(client).await?;
     let mut cluster = client.cluster().await?;
     let moves = moves(client).await?;
     if current_broker_address(client).await? != source {
         // The client has switched brokers. The first one may have fenced itself, in which case its metadata
         // was stale, so fetch the metadata again.
-        topics = wanted(client, given).await?;
+        topics = describe_selected(client, options).await?;
         cluster = client.cluster().await?;
     }
     let resources: Vec<_> =
@@ -38,7 +38,7 @@ pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &m
     let configs = in_printed_order(client.configs(&resources, false).await?);
     let live: Vec<NodeId> = cluster.nodes.iter().map(|node| node.id).collect();
     for (topic, config) in topics.iter().zip(&configs) {
-        show(&TopicView { given, topic, config, live: &live, moves: &moves }, console);
+        show(&TopicView { options, topic, config, live: &live, moves: &moves }, console);
     }
     Ok(())
 }
@@ -53,22 +53,22 @@ async fn current_broker_address(client: &Client) -> Result<Option<(String, u16)>
 }
 
 /// Returns the selected topics in the order in which Kafka's tool prints them.
-async fn wanted(client: &Client, given: &ParsedOptions) -> Result<Vec<Topic>> {
-    if let Some(id) = topic_id(given)? {
+async fn describe_selected(client: &Client, options: &ParsedOptions) -> Result<Vec<Topic>> {
+    if let Some(id) = topic_id(options)? {
         if client.topics().await?.iter().any(|topic| topic.id == id) {
             return Ok(vec![client.topic_by_id(id).await?]);
         }
-        if given.has("if-exists") {
+        if options.has("if-exists") {
             return Ok(Vec::new());
         }
         return Err(Exception::illegal_argument(format!("TopicId '{id}' does not exist as expected")));
     }
-    let names: Vec<String> = selected(client, given).await?.into_iter().map(|topic| topic.name).collect();
-    ensure_found(given, !names.is_empty())?;
+    let names: Vec<String> = selected(client, options).await?.into_iter().map(|topic| topic.name).collect();
+    ensure_found(options, !names.is_empty())?;
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    let limit = given.number("partition-size-limit-per-response")?.unwrap_or(PARTITIONS_PER_RESPONSE);
+    let limit = options.number("partition-size-limit-per-response")?.unwrap_or(PARTITIONS_PER_RESPONSE);
     let mut topics = client.describe_topics(&names, limit).await?;
     // In Kafka's tool, the topics pass through three hash maps with these capacities, which determine their
     // order.
@@ -94,7 +94,7 @@ async fn moves(client: &Client) -> Result<Moves> {
 
 /// A topic with the context that determines which of its lines are printed.
 struct TopicView<'a> {
-    given: &'a ParsedOptions,
+    options: &'a ParsedOptions,
     topic: &'a Topic,
     config: &'a Config,
     live: &'a [NodeId],
@@ -102,9 +102,9 @@ struct TopicView<'a> {
 }
 
 fn show(view: &TopicView<'_>, console: &mut Console) {
-    let TopicView { given, topic, config, .. } = view;
-    let all = !REPORTS.iter().any(|report| given.has(report));
-    let overrides = given.has("topics-with-overrides");
+    let TopicView { options, topic, config, .. } = view;
+    let all = !REPORTS.iter().any(|report| options.has(report));
+    let overrides = options.has("topics-with-overrides");
     if all && (!overrides || config.explicit_entries().next().is_some()) {
         console.line(view.headline());
     }
@@ -122,7 +122,7 @@ impl TopicView<'_> {
         let Topic { name, id, partitions, .. } = self.topic;
         let id = if id.is_zero() { String::new() } else { format!("\tTopicId: {id}") };
         let count = partitions.len();
-        let factor = partitions.first().map_or(0, |first| self.factor(first));
+        let factor = partitions.first().map_or(0, |first| self.replication_factor(first));
         let configs: Vec<_> = self
             .config
             .explicit_entries()
@@ -137,13 +137,13 @@ impl TopicView<'_> {
         let optional = |ids: &Option<Vec<NodeId>>| ids.as_deref().map_or_else(|| "N/A".into(), joined);
         let Partition { index, replicas, isr, elr, last_known_elr, .. } = partition;
         let leader = self.leader(partition).map_or_else(|| "none".into(), |id| id.to_string());
-        let moved = self.moved(partition).map_or_else(String::new, |moved| {
-            let adding = joined(&moved.adding);
-            let removing = joined(&moved.removing);
+        let reassignment = self.reassignment(partition).map_or_else(String::new, |reassignment| {
+            let adding = joined(&reassignment.adding);
+            let removing = joined(&reassignment.removing);
             format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
         });
         format!(
-            "\tTopic: {}\tPartition: {index}\tLeader: {leader}\tReplicas: {}\tIsr: {}{moved}\tElr: {}\tLastKnownElr: {}",
+            "\tTopic: {}\tPartition: {index}\tLeader: {leader}\tReplicas: {}\tIsr: {}{reassignment}\tElr: {}\tLastKnownElr: {}",
             self.topic.name,
             joined(replicas),
             joined(isr),
@@ -152,7 +152,7 @@ impl TopicView<'_> {
         )
     }
 
-    fn moved(&self, partition: &Partition) -> Option<&Reassignment> {
+    fn reassignment(&self, partition: &Partition) -> Option<&Reassignment> {
         self.moves.get(&TopicPartition::new(self.topic.name.as_str(), partition.index))
     }
 
@@ -162,13 +162,15 @@ impl TopicView<'_> {
     }
 
     /// Returns the number of replicas, without those that are being added.
-    fn factor(&self, partition: &Partition) -> usize {
-        let changing = |moved: &&Reassignment| {
-            let changed = moved.adding.iter().chain(&moved.removing);
+    fn replication_factor(&self, partition: &Partition) -> usize {
+        let changing = |reassignment: &&Reassignment| {
+            let changed = reassignment.adding.iter().chain(&reassignment.removing);
             changed.into_iter().any(|id| partition.replicas.contains(id))
         };
-        match self.moved(partition).filter(changing) {
-            Some(moved) => moved.replicas.len() - moved.adding.len().min(moved.replicas.len()),
+        match self.reassignment(partition).filter(changing) {
+            Some(reassignment) => {
+                reassignment.replicas.len() - reassignment.adding.len().min(reassignment.replicas.len())
+            }
             None => partition.replicas.len(),
         }
     }
@@ -178,9 +180,9 @@ impl TopicView<'_> {
         let min = self.config.value("min.insync.replicas").and_then(|min| min.parse().ok()).unwrap_or(1);
         let in_sync = partition.isr.len();
         let no_leader = self.leader(partition).is_none();
-        self.given.has("under-replicated-partitions") && self.factor(partition) > in_sync
-            || self.given.has("unavailable-partitions") && no_leader
-            || self.given.has("under-min-isr-partitions") && (no_leader || in_sync < min)
-            || self.given.has("at-min-isr-partitions") && in_sync == min
+        self.options.has("under-replicated-partitions") && self.replication_factor(partition) > in_sync
+            || self.options.has("unavailable-partitions") && no_leader
+            || self.options.has("under-min-isr-partitions") && (no_leader || in_sync < min)
+            || self.options.has("at-min-isr-partitions") && in_sync == min
     }
 }

@@ -24,33 +24,37 @@ const BATCH: usize = 500;
 
 /// Prints the hanging transactions. It first asks the partitions for overdue open transactions, and then
 /// checks these against their coordinators.
-pub(super) async fn find(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
-    let broker = number(call, "broker-id")?;
-    let topic = call.value("topic");
+pub(super) async fn find(
+    client: &Client,
+    command: &ParsedCommand,
+    console: &mut Console,
+) -> Result<(), Exit> {
+    let broker = number(command, "broker-id")?;
+    let topic = command.value("topic");
     if topic.is_none() && broker.is_none() {
         return Err(Exit::refused(
             "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search\n",
         ));
     }
-    let partition: Option<i32> = number(call, "partition")?;
+    let partition: Option<i32> = number(command, "partition")?;
     if partition.is_some() && topic.is_none() {
         return Err(Exit::refused("The --partition argument requires --topic to be provided\n"));
     }
-    let timeout = number::<i64>(call, "max-transaction-timeout")?.unwrap_or(15).saturating_mul(MINUTE);
+    let timeout = number::<i64>(command, "max-transaction-timeout")?.unwrap_or(15).saturating_mul(MINUTE);
     let searched = match (topic, partition) {
         (Some(topic), Some(partition)) => vec![TopicPartition::new(topic, partition)],
         _ => replicas(client, topic, broker).await?,
     };
     let mut open: Vec<OpenTransaction> = Vec::new();
-    for some in searched.chunks(BATCH) {
-        let found = client.producers(some, broker).await.map_err(|exception| {
+    for chunk in searched.chunks(BATCH) {
+        let states = client.producers(chunk, broker).await.map_err(|exception| {
             let broker = broker.map_or_else(|| "Optional.empty".to_owned(), |id| format!("Optional[{id}]"));
             let text =
-                format!("Failed to describe producers for {} partitions on broker {broker}", some.len());
+                format!("Failed to describe producers for {} partitions on broker {broker}", chunk.len());
             refused(&text, exception)
         })?;
         let producers =
-            found.into_iter().flat_map(|(at, all)| all.into_iter().map(move |one| (at.clone(), one)));
+            states.into_iter().flat_map(|(at, all)| all.into_iter().map(move |one| (at.clone(), one)));
         open.extend(producers.filter(|(_, producer)| is_overdue(producer, now(), timeout)));
     }
     print(&hanging(client, open).await?, console);
@@ -69,13 +73,13 @@ async fn replicas(
         let missing = Exception::from_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None);
         return Err(refused("Failed to describe 1 topics", missing));
     }
-    let mut found = Vec::new();
+    let mut partitions = Vec::new();
     for one in topics.iter().filter(|one| topic.is_none_or(|topic| one.name == topic)) {
         let here =
             one.partitions.iter().filter(|one| broker.is_none_or(|broker| one.replicas.contains(&broker)));
-        found.extend(here.map(|partition| TopicPartition::new(one.name.as_str(), partition.index)));
+        partitions.extend(here.map(|partition| TopicPartition::new(one.name.as_str(), partition.index)));
     }
-    Ok(found)
+    Ok(partitions)
 }
 
 /// Returns the open transactions whose coordinator does not know that it must end them.
@@ -90,13 +94,13 @@ async fn hanging(client: &Client, mut open: Vec<OpenTransaction>) -> Result<Vec<
     let listed = client.transactions(&filter).await.map_err(|exception| {
         refused(&format!("Failed to list transactions for {count} producers"), exception)
     })?;
-    let found = client.retain_hanging(&mut open, listed.iter().map(|(_, listing)| listing).collect()).await;
-    found.map_err(|error| refused(&format!("Failed to describe {} transactions", listed.len()), error))?;
+    let result = client.retain_hanging(&mut open, listed.iter().map(|(_, listing)| listing).collect()).await;
+    result.map_err(|error| refused(&format!("Failed to describe {} transactions", listed.len()), error))?;
     Ok(open)
 }
 
 fn print(transactions: &[OpenTransaction], console: &mut Console) {
-    let head = [
+    let headings = [
         "Topic",
         "Partition",
         "ProducerId",
@@ -106,7 +110,7 @@ fn print(transactions: &[OpenTransaction], console: &mut Console) {
         "LastTimestamp",
         "Duration(min)",
     ];
-    let mut rows = vec![head.map(str::to_owned)];
+    let mut rows = vec![headings.map(str::to_owned)];
     rows.extend(transactions.iter().map(|(at, producer)| {
         [
             at.topic.to_string(),

@@ -87,7 +87,7 @@ impl ObservedOutages {
             before.contains_key(&(OutageKind::Dir, *id)) || outages.start(OutageKind::Dir, *id).is_some()
         }));
         let dirs = (OutageKind::Dir, offline, &mut goals.failed_dirs);
-        for (kind, ids, given_up) in [brokers, dirs] {
+        for (kind, ids, timed_out) in [brokers, dirs] {
             for id in ids {
                 let first = before.get(&(kind, id)).copied().unwrap_or(now);
                 self.0.insert((kind, id), first);
@@ -97,7 +97,7 @@ impl ObservedOutages {
                 let is_confirmed = seen_ms >= policy.interval_ms.saturating_mul(OWN_INTERVALS);
                 let stored_ms = if is_confirmed { outages.wall.0.saturating_sub(start) } else { 0 };
                 if seen_ms.max(stored_ms) >= policy.broker_timeout_ms {
-                    given_up.insert(id);
+                    timed_out.insert(id);
                 }
                 // Only confirmed outages are stored, so that a quick restart causes no write.
                 if policy.enabled && (stored.is_some() || is_confirmed) && cluster.replicas_on(id) > 0 {

@@ -25,9 +25,9 @@ pub(super) struct RunningMove {
     /// Time at which the move started, or time of the last snapshot that showed it running.
     since: Millis,
     /// Time at which the move started, or time of the last change of its target.
-    targeted: Millis,
+    targeted_at: Millis,
     /// Time at which the preferred leader election was first requested.
-    elected: Option<Millis>,
+    election_requested_at: Option<Millis>,
 }
 
 /// The state of a move according to a snapshot.
@@ -42,7 +42,7 @@ pub(super) enum MoveStatus {
 }
 
 /// True if a broker must be drained, because it is leaving or cordoned.
-pub(super) fn leaves(cluster: &Cluster, goals: &Goals, id: NodeId) -> bool {
+pub(super) fn must_drain(cluster: &Cluster, goals: &Goals, id: NodeId) -> bool {
     goals.leaving.contains(&id) || cluster.broker(id).is_some_and(Broker::is_cordoned)
 }
 
@@ -97,8 +97,8 @@ impl RunningMove {
             was_seen: true,
             is_cancelled: false,
             since: now,
-            targeted: now,
-            elected: None,
+            targeted_at: now,
+            election_requested_at: None,
         }
     }
 
@@ -126,12 +126,13 @@ impl RunningMove {
         }
     }
 
-    /// Checks the move against a new snapshot. Cancels it if the mover `stops`, or if it has become useless.
-    pub(super) fn follow(
+    /// Checks the move against a new snapshot. Cancels it if the mover `is_stopping`, or if it has become
+    /// useless.
+    pub(super) fn check(
         &mut self,
         cluster: &Cluster,
         goals: &Goals,
-        stops: bool,
+        is_stopping: bool,
         now: Millis,
         actions: &mut Actions,
     ) -> MoveStatus {
@@ -145,7 +146,7 @@ impl RunningMove {
         if partition.is_moving() && has_target {
             self.was_seen = true;
             self.since = now;
-            return self.steer(cluster, goals, stops, now, actions);
+            return self.cancel_or_retarget(cluster, goals, is_stopping, now, actions);
         }
         let is_early = now < self.since.plus(GRACE_MS);
         // The directories of a broker that is down are unknown, so its replica is assumed to have arrived.
@@ -155,7 +156,7 @@ impl RunningMove {
             // but for at most `GRACE_MS`.
             let preferred = partition.replicas.first().filter(|first| first.in_sync);
             if preferred.is_some_and(|first| first.broker != partition.leader)
-                && now < self.elected.get_or_insert(now).plus(GRACE_MS)
+                && now < self.election_requested_at.get_or_insert(now).plus(GRACE_MS)
             {
                 self.was_seen = true;
                 actions.elections.push(self.planned.name());
@@ -180,11 +181,11 @@ impl RunningMove {
 
     /// Handles a move that the snapshot shows as running: cancels it or gives it another target if it cannot
     /// continue as it is.
-    fn steer(
+    fn cancel_or_retarget(
         &mut self,
         cluster: &Cluster,
         goals: &Goals,
-        stops: bool,
+        is_stopping: bool,
         now: Millis,
         actions: &mut Actions,
     ) -> MoveStatus {
@@ -193,10 +194,10 @@ impl RunningMove {
         };
         let is_new = |id: &NodeId| partition.adding.contains(id);
         let may_appear =
-            |id: &NodeId| is_new(id) && cluster.is_running(*id) && now < self.targeted.plus(CREATION_MS);
+            |id: &NodeId| is_new(id) && cluster.is_running(*id) && now < self.targeted_at.plus(CREATION_MS);
         let is_stuck =
             cluster.lost(goals, partition).any(|id| self.planned.to.contains(&id) && !may_appear(&id));
-        let must_leave = partition.target().any(|id| is_new(&id) && leaves(cluster, goals, id));
+        let must_leave = partition.target().any(|id| is_new(&id) && must_drain(cluster, goals, id));
         // A partition that has lost a replica keeps every new replica that has caught up.
         let has_copy = partition.replicas.iter().any(|it| it.in_sync && is_new(&it.broker));
         // Whether the move replaces a failed replica is read from the snapshot and not from this mover's
@@ -210,10 +211,10 @@ impl RunningMove {
         // Even a mover that stops does not cancel a move whose new replica has caught up while an old one is
         // unhealthy, because the partition would lose a healthy replica.
         let lacks_old = partition.replicas.iter().any(|it| !is_new(&it.broker) && !cluster.is_healthy(it));
-        let must_end = is_useless || (stops && !(lacks_old && has_copy));
+        let must_end = is_useless || (is_stopping && !(lacks_old && has_copy));
         if must_end && self.may_cancel(cluster, goals, topic, partition) {
             self.cancel(cluster, goals, partition, actions);
-        } else if stops {
+        } else if is_stopping {
             return MoveStatus::Ended(PlanEnd::Stopped);
         } else if is_stuck {
             let Some(to) = other_target(cluster, goals, topic, partition) else {
@@ -221,7 +222,7 @@ impl RunningMove {
             };
             actions.reassignments.push((self.planned.name(), Some(to.clone())));
             self.planned.to = to;
-            self.targeted = now;
+            self.targeted_at = now;
         }
         MoveStatus::Runs
     }

@@ -51,7 +51,7 @@ impl<'a> Slots<'a> {
 
     /// True if the move can start now and is able to copy its data. An urgent move that finds no free slot
     /// reserves one.
-    pub(super) fn fit(&mut self, planned: &Move) -> bool {
+    pub(super) fn try_admit(&mut self, planned: &Move) -> bool {
         let is_urgent = planned.is_urgent(self.cluster, self.goals);
         // An old replica on a broker that is down delays the completion of a reassignment, but not the copy
         // to the new replica.
@@ -69,14 +69,15 @@ impl<'a> Slots<'a> {
         }
         let Some(partition) = planned.find(self.cluster) else { return false };
         let weights = if is_urgent { &self.urgent } else { &self.weights };
-        let copies = self.cluster.healthy_replicas(partition);
-        let claimed =
-            |id| if self.claims.get(&id).is_some_and(|of| *of < copies) { EMPTY_PER_MOVE } else { 0 };
+        let healthy_replicas = self.cluster.healthy_replicas(partition);
+        let claimed = |id| {
+            if self.claims.get(&id).is_some_and(|of| *of < healthy_replicas) { EMPTY_PER_MOVE } else { 0 }
+        };
         let has_slot = |id| weights.get(&id).unwrap_or(&0) + claimed(id) + weight(planned) <= self.capacity;
-        if !self.busy(planned).all(has_slot) {
+        if !self.busy_brokers(planned).all(has_slot) {
             if is_urgent {
-                for id in self.busy(planned) {
-                    self.claims.entry(id).or_insert(copies);
+                for id in self.busy_brokers(planned) {
+                    self.claims.entry(id).or_insert(healthy_replicas);
                 }
             }
             return false;
@@ -103,7 +104,7 @@ impl<'a> Slots<'a> {
         let fetches = |id| self.cluster.is_running(id) && partition.replica(id).is_none_or(|it| !it.in_sync);
         let is_copying = partition.leader >= 0 && planned.adding().any(fetches);
         let delays_urgent = is_copying && planned.is_urgent(self.cluster, self.goals);
-        for id in self.busy(planned) {
+        for id in self.busy_brokers(planned) {
             *self.weights.entry(id).or_default() += weight(planned);
             if delays_urgent {
                 *self.urgent.entry(id).or_default() += weight(planned);
@@ -119,7 +120,7 @@ impl<'a> Slots<'a> {
     }
 
     /// Returns the brokers that send or receive a copy.
-    fn busy<'m>(&self, planned: &'m Move) -> impl Iterator<Item = NodeId> + use<'m> {
+    fn busy_brokers<'m>(&self, planned: &'m Move) -> impl Iterator<Item = NodeId> + use<'m> {
         let sends = if planned.adding().next().is_some() { planned.find(self.cluster) } else { None };
         receivers(planned).chain(sends.map(|partition| partition.leader))
     }

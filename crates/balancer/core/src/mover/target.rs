@@ -2,7 +2,7 @@
 
 use ottla_types::NodeId;
 
-use super::running::leaves;
+use super::running::must_drain;
 use crate::{Broker, Cluster, Dir, Goals, Partition, Topic};
 
 /// Returns a target with fewer lost replicas and leaving brokers, for a move that cannot complete.
@@ -23,7 +23,7 @@ pub(super) fn other_target(
             Some(replica) => !cluster.is_lost(goals, partition, replica),
             None => broker.dirs.iter().any(has_room),
         };
-        is_able && broker.running && !leaves(cluster, goals, broker.id)
+        is_able && broker.running && !must_drain(cluster, goals, broker.id)
     };
     let old: Vec<_> = partition.target().collect();
     let mut to = old.clone();
@@ -31,7 +31,8 @@ pub(super) fn other_target(
     // copies.
     let count = cluster.brokers.len();
     let brokers = cluster.brokers.iter().cycle().skip(partition.index as usize % count.max(1)).take(count);
-    let must_go = |id| leaves(cluster, goals, id) || cluster.lost(goals, partition).any(|lost| lost == id);
+    let must_go =
+        |id| must_drain(cluster, goals, id) || cluster.lost(goals, partition).any(|lost| lost == id);
     for &gone in old.iter().filter(|id| must_go(**id)) {
         let mut next: Vec<_> = to.iter().copied().filter(|id| *id != gone).collect();
         let best =

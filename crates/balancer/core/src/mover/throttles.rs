@@ -30,14 +30,14 @@ impl Mover {
                 *sum = sum.saturating_add(partition.traffic.saturating_mul(planned.to.len() as u64));
             }
         }
-        let mut settings = Vec::new();
+        let mut changes = Vec::new();
         let none = Default::default();
         for topic in &cluster.topics {
             let own = lists.get(&*topic.name).unwrap_or(&none);
             for ((key, list), own) in ThrottledReplicas::KEYS.into_iter().zip(&topic.throttled.0).zip(own) {
-                if let Some(list) = throttle::replaced(list, own) {
+                if let Some(list) = throttle::replace_own_entries(list, own) {
                     let value = (!list.is_empty()).then_some(list);
-                    settings.push(ConfigChange { resource: Resource::Topic(topic.name.clone()), key, value });
+                    changes.push(ConfigChange { resource: Resource::Topic(topic.name.clone()), key, value });
                 }
             }
         }
@@ -48,41 +48,41 @@ impl Mover {
         for broker in cluster.brokers.iter().filter(|broker| broker.running) {
             match traffic.get(&broker.id) {
                 Some(traffic) => {
-                    let rate = throttle.map(|rate| throttle::marked(rate.saturating_add(*traffic)));
-                    self.limit(broker, rate, &mut settings);
+                    let rate = throttle.map(|rate| throttle::with_mark(rate.saturating_add(*traffic)));
+                    self.update_rate(broker, rate, &mut changes);
                 }
                 None if copying.contains(&broker.id) => {}
                 None => {
                     self.rates.remove(&broker.id);
                     // The broker takes part in no move, so the balancer's rates are deleted.
-                    set_rates(broker, None, true, &mut settings);
+                    set_rates(broker, None, true, &mut changes);
                 }
             }
         }
-        settings
+        changes
     }
 
     /// Sets a broker's throttle rate. A mover overwrites an existing rate only once for each new value, so
     /// that two movers with different limits do not keep overwriting each other.
-    fn limit(&mut self, broker: &Broker, wanted: Option<u64>, settings: &mut Vec<ConfigChange>) {
+    fn update_rate(&mut self, broker: &Broker, new_rate: Option<u64>, changes: &mut Vec<ConfigChange>) {
         // The rate is kept while it is within 20% of the new value, because the traffic estimate changes in
         // every step.
-        let is_near = |set: &&Option<u64>| match (**set, wanted) {
-            (Some(set), Some(wanted)) => set.abs_diff(wanted) <= wanted / 5,
-            (set, wanted) => set == wanted,
+        let is_near = |set: &&Option<u64>| match (**set, new_rate) {
+            (Some(set), Some(new_rate)) => set.abs_diff(new_rate) <= new_rate / 5,
+            (set, new_rate) => set == new_rate,
         };
         let kept = self.rates.get(&broker.id).filter(is_near).copied();
-        self.rates.insert(broker.id, kept.unwrap_or(wanted));
-        set_rates(broker, kept.unwrap_or(wanted), kept.is_none(), settings);
+        self.rates.insert(broker.id, kept.unwrap_or(new_rate));
+        set_rates(broker, kept.unwrap_or(new_rate), kept.is_none(), changes);
     }
 }
 
 /// Sets the rates that a broker lacks. With `replaces`, also changes those that the balancer has set.
-fn set_rates(broker: &Broker, rate: Option<u64>, replaces: bool, settings: &mut Vec<ConfigChange>) {
+fn set_rates(broker: &Broker, rate: Option<u64>, replaces: bool, changes: &mut Vec<ConfigChange>) {
     for (key, old) in ThrottleRates::KEYS.into_iter().zip(broker.rates.0) {
         if old != rate && old.is_none_or(|old| replaces && throttle::is_own_rate(old)) {
             let value = rate.map(|rate| rate.to_string());
-            settings.push(ConfigChange { resource: Resource::Broker(broker.id), key, value });
+            changes.push(ConfigChange { resource: Resource::Broker(broker.id), key, value });
         }
     }
 }

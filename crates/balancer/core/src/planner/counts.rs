@@ -46,9 +46,9 @@ impl Units for Replicas<'_, '_> {
         if self.model.is_barred(from, to) || self.blocked.contains(&(from, to)) {
             return false;
         }
-        let found = self.model.candidates(from, to).next().is_some();
-        self.blocked.extend((!found).then_some((from, to)));
-        found
+        let has_candidate = self.model.candidates(from, to).next().is_some();
+        self.blocked.extend((!has_candidate).then_some((from, to)));
+        has_candidate
     }
 
     fn shift(&mut self, from: usize, to: usize) -> bool {
@@ -86,17 +86,17 @@ fn choose(model: &Model<'_>, from: usize, to: usize, slots: impl Iterator<Item =
     // Moving replicas of this size would balance bytes and replica counts at the same time.
     let ideal = (giver.weight[0] - taker.weight[0]) / giver.count.saturating_sub(taker.count).max(1) as f64;
     // Partitions with one replica must be spread evenly, or else the leaders cannot be balanced.
-    let singles = giving.singles.cmp(&(taking.singles + 1));
+    let singles = giving.single_replica_partitions.cmp(&(taking.single_replica_partitions + 1));
     slots.take((COMPARISONS / model.slots.len().max(1)).max(MIN_COMPARED)).min_by_key(|&slot| {
         // In order of priority: fewest added copies, spread of single-replica partitions, fullest log
         // directory, largest surplus of the topic, and size closest to `ideal`.
-        let part = model.part(slot);
+        let partition = model.partition_of(slot);
         (
             model.cost(slot, to),
-            Reverse(if part.slots.len() == 1 { singles } else { Ordering::Equal }),
+            Reverse(if partition.slots.len() == 1 { singles } else { Ordering::Equal }),
             model.slots[slot].dir.map_or(0, |dir| (fullest - model.bins[dir].count) / (1 + fullest / 32)),
             Reverse(model.surplus(slot, to)),
-            (part.weight[0] - ideal).abs() as u64,
+            (partition.weight[0] - ideal).abs() as u64,
         )
     })
 }
@@ -118,7 +118,7 @@ pub(super) fn even_topics(model: &mut Model<'_>) {
 /// Moves replicas of a topic between brokers whose counts differ by more than `slack` plus 25%. Returns true
 /// if any moved.
 fn spread_topic(model: &mut Model<'_>, topic: usize, slack: usize) -> bool {
-    let count = |model: &Model<'_>, node| model.of_topic(topic, node)[0];
+    let count = |model: &Model<'_>, node| model.topic_counts(topic, node)[0];
     // The tolerance is doubled across racks, because racks of different sizes force their brokers to hold
     // different shares of a topic.
     let differ = |model: &Model<'_>, from: usize, to: usize| {
@@ -130,9 +130,9 @@ fn spread_topic(model: &mut Model<'_>, topic: usize, slack: usize) -> bool {
     if count(model, nodes[nodes.len() - 1]) - count(model, nodes[0]) <= slack as i64 {
         return false;
     }
-    let mut held = vec![Vec::new(); model.nodes.len()];
+    let mut slots_by_node = vec![Vec::new(); model.nodes.len()];
     for slot in model.topics[topic].slots.clone().filter(|&slot| model.slots[slot].movable) {
-        held[model.slots[slot].node].push(slot);
+        slots_by_node[model.slots[slot].node].push(slot);
     }
     let steps = model.steps;
     for &from in nodes.iter().rev() {
@@ -140,7 +140,7 @@ fn spread_topic(model: &mut Model<'_>, topic: usize, slack: usize) -> bool {
             if !differ(model, from, to) || model.is_barred(from, to) {
                 continue;
             }
-            let slots = held[from].iter().copied();
+            let slots = slots_by_node[from].iter().copied();
             let slots = slots.filter(|&slot| model.slots[slot].node == from && model.allows(slot, to));
             if let Some(slot) = choose(model, from, to, slots) {
                 exchange(model, slot, from, to);

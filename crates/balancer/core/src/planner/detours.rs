@@ -35,7 +35,7 @@ pub(super) fn remove(model: &mut Model<'_>) {
     let mut work = 0;
     for _ in 0..MAX_GRAPHS {
         work += open.len() * open.len() * TRIED / 8;
-        if !model.eager || work > MAX_WORK {
+        if !model.uses_low_thresholds || work > MAX_WORK {
             return;
         }
         let mut graph = Graph::new(model);
@@ -45,7 +45,7 @@ pub(super) fn remove(model: &mut Model<'_>) {
         let mut costs: Vec<Vec<_>> = open.iter().map(|&from| row(from)).collect();
         while let Some(cycle) = negative_cycle(&costs, &mut work) {
             let pairs: Vec<_> = cycle.iter().map(|&(from, to)| (open[from], open[to])).collect();
-            while graph.follow(model, &pairs) {}
+            while graph.move_along(model, &pairs) {}
             let mut changed = false;
             for &(from, to) in &cycle {
                 let cost = graph.edge(model, open[from], open[to]).map(|(cost, _)| cost);
@@ -96,17 +96,17 @@ impl Graph {
             copies.take(if model.is_barred(from, to) { 0 } else { TRIED }).find(|&slot| is_valid(slot));
         let cheap = returning.into_iter().chain(copy).map(priced).chain(exchange).min();
         // Another edge of a cycle may need a partition that has moved already.
-        let has_moved = |&slot: &usize| model.part(slot).slots.clone().any(|one| model.is_copy(one));
+        let has_moved = |&slot: &usize| model.partition_of(slot).slots.clone().any(|one| model.is_copy(one));
         cheap.or_else(|| model.candidates(from, to).take(4).min_by_key(has_moved).map(priced))
     }
 
     /// Moves one replica along each edge of a cycle, if that saves a copy.
-    fn follow(&mut self, model: &mut Model<'_>, cycle: &[(usize, usize)]) -> bool {
+    fn move_along(&mut self, model: &mut Model<'_>, cycle: &[(usize, usize)]) -> bool {
         let edges: Option<Vec<_>> = cycle.iter().map(|&(from, to)| self.edge(model, from, to)).collect();
         let Some(edges) = edges else { return false };
-        let mut parts = BTreeSet::new();
+        let mut partitions = BTreeSet::new();
         let distinct =
-            edges.iter().filter_map(|edge| edge.1).all(|slot| parts.insert(model.slots[slot].part));
+            edges.iter().filter_map(|edge| edge.1).all(|slot| partitions.insert(model.slots[slot].partition));
         distinct
             && edges.iter().map(|edge| i64::from(edge.0)).sum::<i64>() < 0
             && edges.iter().zip(cycle).all(|(&(cost, slot), &(_, to))| {

@@ -67,10 +67,10 @@ impl Model<'_> {
     ) -> impl Iterator<Item = usize> {
         let margins = match fill {
             FillLimit::LastResort | FillLimit::ToLimit => 0,
-            FillLimit::ToMargin if self.eager => 1,
+            FillLimit::ToMargin if self.uses_low_thresholds => 1,
             FillLimit::ToMargin => 2,
         };
-        let bytes = i128::from(self.part(slot).bytes);
+        let bytes = i128::from(self.partition_of(slot).bytes);
         let has_room = move |disk: usize| self.disks[disk].room - margins * self.disks[disk].margin >= bytes;
         // `to` is a broker if it is an index of `nodes`, and otherwise a single log directory.
         let dirs = self.nodes.get(to).map_or(to..to + 1, |node| node.dirs.clone());
@@ -83,7 +83,9 @@ impl Model<'_> {
     /// Returns the bytes that a slot takes on its disk.
     pub(super) fn stored(&self, slot: usize) -> u64 {
         let Slot { node, dir, .. } = self.slots[slot];
-        self.home(slot, node).filter(|home| home.dir == dir).map_or(self.part(slot).bytes, |home| home.bytes)
+        self.home(slot, node)
+            .filter(|home| home.dir == dir)
+            .map_or(self.partition_of(slot).bytes, |home| home.bytes)
     }
 
     /// Groups log directories into file systems. Kafka's API does not identify file systems, so directories

@@ -38,24 +38,24 @@ pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &FactorChange, with
     if !unchanged.problems.is_empty() {
         return unchanged;
     }
-    let mut wanted = cluster.clone();
+    let mut resized = cluster.clone();
     let mut counts = unchanged.before.iter().map(|load| (load.broker, load.replicas)).collect();
-    for partition in wanted.topics[at].partitions.iter_mut().filter(|one| changed.contains_key(&one.index)) {
+    for partition in resized.topics[at].partitions.iter_mut().filter(|one| changed.contains_key(&one.index)) {
         resize(cluster, partition, factor.replicas, &mut counts);
     }
     // Dead brokers are treated as leaving, because a reassignment that keeps one would never complete.
-    let brokers = wanted.topics[at].partitions.iter().flat_map(Partition::brokers);
+    let brokers = resized.topics[at].partitions.iter().flat_map(Partition::brokers);
     let goals = Goals { leaving: brokers.filter(|id| !cluster.is_running(*id)).collect(), ..goals.clone() };
     let in_scope = |of: &Topic, one: &Partition| of.id == topic.id && changed.contains_key(&one.index);
-    let mut model = Model::new(&wanted, &goals, Some(&in_scope), withheld);
+    let mut model = Model::new(&resized, &goals, Some(&in_scope), withheld);
     required::evict(&mut model);
-    let Plan { moves, problems, failed_dirs, mut after, .. } = report::report(&model, &wanted);
+    let Plan { moves, problems, failed_dirs, mut after, .. } = report::report(&model, &resized);
     if !problems.is_empty() {
         return Plan { problems, ..unchanged };
     }
     let mut placed: BTreeMap<_, _> =
         moves.into_iter().filter(|one| one.topic_id == topic.id).map(|one| (one.index, one)).collect();
-    let moves = wanted.topics[at].partitions.iter().filter_map(|new| {
+    let moves = resized.topics[at].partitions.iter().filter_map(|new| {
         let from = changed.get(&new.index)?.brokers().collect();
         let one = placed.remove(&new.index).unwrap_or_else(|| Move::of(topic, new));
         Some(Move { from, reason: Reason::Factor, ..one })

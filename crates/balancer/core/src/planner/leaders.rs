@@ -41,7 +41,7 @@ pub(super) fn even(model: &mut Model<'_>) {
     let successors = vec![BTreeMap::new(); model.nodes.len()];
     let scale = Scale::of(model, &open);
     let mut leaders = Leaders { model, successors, budget: None, blocked: BTreeSet::new(), scale };
-    (0..leaders.model.partitions.len()).for_each(|part| leaders.list_heirs(part));
+    (0..leaders.model.partitions.len()).for_each(|partition| leaders.add_successors(partition));
     // Elections alone are tried first, and then swaps that add more and more copies.
     for budget in [None, Some(0), Some(1), Some(2)] {
         leaders.budget = budget;
@@ -51,30 +51,30 @@ pub(super) fn even(model: &mut Model<'_>) {
 }
 
 /// True if a slot can take the leadership from one broker to another.
-fn is_heir(model: &Model<'_>, slot: usize, from: usize, to: usize) -> bool {
-    let leader = model.part(slot).lead.map(|lead| model.slots[lead].node);
+fn is_successor(model: &Model<'_>, slot: usize, from: usize, to: usize) -> bool {
+    let leader = model.partition_of(slot).leader_slot.map(|lead| model.slots[lead].node);
     leader == Some(from) && model.slots[slot].node == to && model.can_lead(slot)
 }
 
 impl Leaders<'_, '_> {
     /// Adds a partition's followers to `successors`, if the partition may be changed.
-    fn list_heirs(&mut self, part: usize) {
+    fn add_successors(&mut self, partition: usize) {
         let model = &*self.model;
-        let Some(lead) = model.partitions[part].lead else { return };
-        if !model.is_free(part) {
+        let Some(lead) = model.partitions[partition].leader_slot else { return };
+        if !model.may_rebalance(partition) {
             return;
         }
-        for slot in model.partitions[part].slots.clone().filter(|&slot| slot != lead) {
+        for slot in model.partitions[partition].slots.clone().filter(|&slot| slot != lead) {
             self.successors[model.slots[lead].node].entry(model.slots[slot].node).or_default().push(slot);
         }
     }
 
-    /// Returns up to `wanted` slots that can take over a leadership, and removes stale entries.
-    fn heirs(&mut self, from: usize, to: usize, wanted: usize) -> &[usize] {
+    /// Returns up to `limit` slots that can take over a leadership, and removes stale entries.
+    fn valid_successors(&mut self, from: usize, to: usize, limit: usize) -> &[usize] {
         let Some(slots) = self.successors[from].get_mut(&to) else { return &[] };
         let mut valid = 0;
-        while valid < slots.len().min(wanted) {
-            if is_heir(self.model, slots[valid], from, to) {
+        while valid < slots.len().min(limit) {
+            if is_successor(self.model, slots[valid], from, to) {
                 valid += 1;
             } else {
                 slots.swap_remove(valid);
@@ -91,24 +91,24 @@ impl Leaders<'_, '_> {
         let offers = |from, to, leads: bool| {
             let slots = model.candidates(from, to).filter(|&slot| model.leads(slot) == leads);
             let slots = slots.filter(|&slot| !leads || model.home(slot, to).is_none_or(|home| home.in_sync));
-            slots.map(|slot| self.scale.offer(model, slot, to)).collect::<Vec<_>>()
+            slots.map(|slot| self.scale.candidate(model, slot, to)).collect::<Vec<_>>()
         };
         let mut outs = offers(from, to, true);
         let mut backs = offers(to, from, false);
         backs.extend((model.bins[from].count > model.bins[to].count).then_some(SwapCandidate::NOTHING));
         for offers in [&mut outs, &mut backs] {
-            offers.sort_by_key(|offer| (offer.cost, offer.slot.map(|slot| model.part(slot).bytes)));
+            offers.sort_by_key(|offer| (offer.cost, offer.slot.map(|slot| model.partition_of(slot).bytes)));
         }
         let gap = self.scale.gap(model, from, to);
-        let found = outs.iter().find_map(|out| {
+        let swap = outs.iter().find_map(|out| {
             let back = backs
                 .iter()
                 .take_while(|back| out.cost + back.cost <= budget)
                 .find(|back| out.suits(back) && is_harmless(model, gap, out, back))?;
             Some((out.slot?, back.slot))
         });
-        self.blocked.extend(found.is_none().then_some((from, to)));
-        found
+        self.blocked.extend(swap.is_none().then_some((from, to)));
+        swap
     }
 }
 
@@ -118,16 +118,17 @@ impl Units for Leaders<'_, '_> {
     }
 
     fn can_shift(&mut self, from: usize, to: usize) -> bool {
-        !self.heirs(from, to, 1).is_empty() || self.find_swap(from, to).is_some()
+        !self.valid_successors(from, to, 1).is_empty() || self.find_swap(from, to).is_some()
     }
 
     fn shift(&mut self, from: usize, to: usize) -> bool {
-        let heirs = self.heirs(from, to, COMPARED).to_vec();
+        let successors = self.valid_successors(from, to, COMPARED).to_vec();
         let model = &*self.model;
-        let best = heirs.into_iter().min_by_key(|&slot| {
-            let part = model.part(slot);
-            let surplus = model.of_topic(part.topic, from)[1] - model.of_topic(part.topic, to)[1];
-            (Reverse(surplus), part.source.1.leader != model.nodes[to].id, part.reason)
+        let best = successors.into_iter().min_by_key(|&slot| {
+            let partition = model.partition_of(slot);
+            let surplus =
+                model.topic_counts(partition.topic, from)[1] - model.topic_counts(partition.topic, to)[1];
+            (Reverse(surplus), partition.source.1.leader != model.nodes[to].id, partition.reason)
         });
         let changed = if let Some(slot) = best {
             self.model.elect(slot);
@@ -138,7 +139,7 @@ impl Units for Leaders<'_, '_> {
         } else {
             return false;
         };
-        changed.into_iter().flatten().for_each(|slot| self.list_heirs(self.model.slots[slot].part));
+        changed.into_iter().flatten().for_each(|slot| self.add_successors(self.model.slots[slot].partition));
         true
     }
 }

@@ -52,7 +52,7 @@ pub(super) struct Model<'a> {
     /// Number of changes so far.
     pub(super) steps: usize,
     /// True once the plan contains a copy, after which the lower thresholds apply.
-    pub(super) eager: bool,
+    pub(super) uses_low_thresholds: bool,
 }
 
 /// A broker.
@@ -71,7 +71,7 @@ pub(super) struct Node {
     pub(super) dirs: Range<usize>,
     pub(super) leaders: usize,
     /// Number of the broker's partitions that have no other replica. The broker must lead them.
-    pub(super) singles: usize,
+    pub(super) single_replica_partitions: usize,
     /// The movable slots, sorted by a hash of the partition so that neighbors belong to different topics.
     pub(super) movable: BTreeSet<(u32, usize)>,
     /// For each rack, the number of movable slots that must not move there. Empty unless the broker is
@@ -108,9 +108,9 @@ pub(super) struct PartitionState<'a> {
     /// Bytes, and bytes per second.
     pub(super) weight: [f64; 2],
     /// The slot that leads. `None` without a running leader.
-    pub(super) lead: Option<usize>,
+    pub(super) leader_slot: Option<usize>,
     /// The broker that led before the first step.
-    pub(super) first_lead: Option<usize>,
+    pub(super) original_leader: Option<usize>,
     /// True if nothing may change.
     pub(super) fixed: bool,
     pub(super) in_scope: bool,
@@ -127,7 +127,7 @@ pub(super) struct PartitionState<'a> {
 /// A replica. It keeps its slot when it moves.
 #[derive(Clone, Copy)]
 pub(super) struct Slot {
-    pub(super) part: usize,
+    pub(super) partition: usize,
     pub(super) node: usize,
     /// Bin of its log directory, if known.
     pub(super) dir: Option<usize>,
@@ -201,9 +201,9 @@ impl<'a> Model<'a> {
     /// Adds a partition, with one slot for each replica that remains after a running reassignment.
     fn add_partition(&mut self, topic: &'a Topic, partition: &'a Partition, inputs: &Inputs<'_>) {
         let Inputs { cluster, goals, scope, positions, .. } = *inputs;
-        let part = self.partitions.len();
+        let partition_index = self.partitions.len();
         let start = self.slots.len();
-        let mut lead = None;
+        let mut leader_slot = None;
         let mut fixed = partition.is_moving();
         let in_scope = scope.is_none_or(|selects| selects(topic, partition));
         for replica in partition.replicas.iter().filter(|one| !partition.removing.contains(&one.broker)) {
@@ -214,15 +214,15 @@ impl<'a> Model<'a> {
             }
             let Node { running, closed, ref dirs, .. } = self.nodes[node];
             let leads = replica.broker == partition.leader;
-            lead = lead.or((leads && running).then_some(self.slots.len()));
+            leader_slot = leader_slot.or((leads && running).then_some(self.slots.len()));
             let dir = replica.future.map(|(dir, _)| dir).or(replica.dir).and_then(|at| dirs.clone().nth(at));
             let lost = cluster.is_lost(goals, partition, replica);
             let home =
                 OriginalReplica { node, dir, bytes: replica.bytes, in_sync: replica.in_sync || leads, lost };
             let movable = ((closed || lost) && in_scope) || (running && self.all_goals);
-            self.slots.push(Slot { part, node, dir, movable, home });
+            self.slots.push(Slot { partition: partition_index, node, dir, movable, home });
         }
-        fixed |= lead.is_none();
+        fixed |= leader_slot.is_none();
         self.slots[start..].iter_mut().for_each(|slot| slot.movable &= !fixed);
         let slots = start..self.slots.len();
         self.partitions.push(PartitionState {
@@ -231,8 +231,8 @@ impl<'a> Model<'a> {
             slots: slots.clone(),
             bytes: partition.bytes,
             weight: [partition.bytes as f64, partition.traffic as f64],
-            lead,
-            first_lead: None,
+            leader_slot,
+            original_leader: None,
             fixed,
             in_scope,
             keeps_racks: inputs.withheld.contains(&(topic.id, partition.index)),
@@ -241,11 +241,12 @@ impl<'a> Model<'a> {
             reason: Reason::Leaders,
         });
         // The first replica counts as the leader if a preferred leader election is to be expected.
-        let will_lead = partition.is_reassigning() || (self.is_free(part) && self.can_lead(start));
+        let will_lead =
+            partition.is_reassigning() || (self.may_rebalance(partition_index) && self.can_lead(start));
         if will_lead && !slots.is_empty() {
-            lead = Some(start);
+            leader_slot = Some(start);
         }
-        self.partitions[part].lead = lead;
-        self.partitions[part].first_lead = lead.map(|slot| self.slots[slot].node);
+        self.partitions[partition_index].leader_slot = leader_slot;
+        self.partitions[partition_index].original_leader = leader_slot.map(|slot| self.slots[slot].node);
     }
 }

@@ -16,7 +16,7 @@ pub(super) fn report(model: &Model<'_>, cluster: &Cluster) -> Plan {
     let mut moves: Vec<_> = model
         .partitions
         .iter()
-        .filter_map(|part| Some((change(model, part)?, part.healthy_replicas)))
+        .filter_map(|state| Some((move_of(model, state)?, state.healthy_replicas)))
         .collect();
     moves.sort_by_key(|(one, copies)| (one.reason, *copies));
     let moves = moves.into_iter().map(|(one, _)| one).collect();
@@ -61,17 +61,17 @@ fn nearly_full(model: &Model<'_>, loads: &[Load]) -> Vec<NodeId> {
 }
 
 /// Returns the move of a partition, if it needs one.
-fn change(model: &Model<'_>, part: &PartitionState<'_>) -> Option<Move> {
-    let (topic, partition) = part.source;
-    let lead = if part.fixed { return None } else { model.slots[part.lead?].node };
-    let copies: Vec<_> = part.slots.clone().filter(|&slot| model.is_copy(slot)).collect();
+fn move_of(model: &Model<'_>, state: &PartitionState<'_>) -> Option<Move> {
+    let (topic, partition) = state.source;
+    let lead = if state.fixed { return None } else { model.slots[state.leader_slot?].node };
+    let copies: Vec<_> = state.slots.clone().filter(|&slot| model.is_copy(slot)).collect();
     let leader = model.nodes[lead].id;
-    if copies.is_empty() && part.first_lead == Some(lead) && partition.leader == leader {
+    if copies.is_empty() && state.original_leader == Some(lead) && partition.leader == leader {
         return None;
     }
     let from: Vec<_> = partition.brokers().collect();
-    let mut to: Vec<_> = part.slots.clone().map(|slot| model.nodes[model.slots[slot].node].id).collect();
-    if !model.has_closed_slot(part.slots.start) || to != from {
+    let mut to: Vec<_> = state.slots.clone().map(|slot| model.nodes[model.slots[slot].node].id).collect();
+    if !model.has_closed_slot(state.slots.start) || to != from {
         to.sort_by_key(|&id| (id != leader, from.iter().position(|&old| old == id).unwrap_or(usize::MAX)));
     }
     debug_assert_eq!(to.len(), from.len(), "a move keeps the replication factor");
@@ -88,8 +88,8 @@ fn change(model: &Model<'_>, part: &PartitionState<'_>) -> Option<Move> {
         dirs: dirs.collect(),
         from,
         to,
-        bytes: part.bytes.saturating_mul(copies.len() as u64),
-        reason: if copies.is_empty() { Reason::Leaders } else { part.reason },
+        bytes: state.bytes.saturating_mul(copies.len() as u64),
+        reason: if copies.is_empty() { Reason::Leaders } else { state.reason },
     })
 }
 
@@ -98,7 +98,7 @@ fn loads(model: &Model<'_>) -> Vec<Load> {
     let load = |node: &Node| Load { broker: node.id, leaders: node.leaders, ..Load::default() };
     let mut loads: Vec<_> = model.nodes.iter().map(load).collect();
     for (slot, one) in model.slots.iter().enumerate() {
-        let (_, partition) = model.part(slot).source;
+        let (_, partition) = model.partition_of(slot).source;
         let load = &mut loads[one.node];
         let bytes =
             if partition.adding.contains(&load.broker) { partition.bytes } else { model.stored(slot) };
@@ -112,28 +112,31 @@ fn problems(model: &Model<'_>) -> Vec<Problem> {
     let mut too_few = Vec::new();
     let mut no_room = Vec::new();
     let mut offline = Vec::new();
-    for part in model.partitions.iter().filter(|part| part.slots.clone().any(|slot| must_leave(model, slot)))
+    for state in
+        model.partitions.iter().filter(|state| state.slots.clone().any(|slot| must_leave(model, slot)))
     {
-        let slots = &model.slots[part.slots.clone()];
+        let slots = &model.slots[state.slots.clone()];
         let others = model.open.iter().filter(|&&node| slots.iter().all(|slot| slot.node != node));
-        let closed = part.slots.clone().filter(|&slot| model.is_closed(slot)).count();
-        if part.lead.is_none() {
-            offline.push(part);
+        let closed = state.slots.clone().filter(|&slot| model.is_closed(slot)).count();
+        if state.leader_slot.is_none() {
+            offline.push(state);
         } else if others.take(closed).count() < closed {
-            too_few.push(part);
-        } else if !part.fixed && !part.keeps_racks {
-            no_room.push(part);
+            too_few.push(state);
+        } else if !state.fixed && !state.keeps_racks {
+            no_room.push(state);
         }
     }
-    let name = |part: &PartitionState<'_>| part.source.0.name.clone();
+    let name = |state: &PartitionState<'_>| state.source.0.name.clone();
     let has_lost =
-        |part: &PartitionState<'_>, node| model.home(part.slots.start, node).is_some_and(|home| home.lost);
+        |state: &PartitionState<'_>, node| model.home(state.slots.start, node).is_some_and(|home| home.lost);
     let mut problems = Vec::new();
-    problems.extend(too_few.iter().max_by_key(|part| part.slots.len()).map(|part| Problem::TooFewBrokers {
-        partitions: too_few.len(),
-        topic: name(part),
-        factor: part.slots.len(),
-        brokers: model.open.iter().filter(|&&node| !has_lost(part, node)).count(),
+    problems.extend(too_few.iter().max_by_key(|state| state.slots.len()).map(|state| {
+        Problem::TooFewBrokers {
+            partitions: too_few.len(),
+            topic: name(state),
+            factor: state.slots.len(),
+            brokers: model.open.iter().filter(|&&node| !has_lost(state, node)).count(),
+        }
     }));
     problems
         .extend(no_room.first().map(|one| Problem::NoRoom { partitions: no_room.len(), topic: name(one) }));

@@ -14,7 +14,7 @@ use crate::Reason;
 pub(super) fn must_leave(model: &Model<'_>, slot: usize) -> bool {
     let dir = model.slots[slot].dir;
     let cordoned = dir.and_then(|dir| model.bins[dir].dir).is_some_and(|(dir, _)| dir.cordoned);
-    (model.is_closed(slot) && model.part(slot).in_scope) || (model.all_goals && cordoned)
+    (model.is_closed(slot) && model.partition_of(slot).in_scope) || (model.all_goals && cordoned)
 }
 
 /// Moves all replicas that must leave. Free space goes first to lost replicas, beginning with the partitions
@@ -24,8 +24,11 @@ pub(super) fn evict(model: &mut Model<'_>) {
     let mut slots: Vec<_> =
         all.filter(|&slot| model.slots[slot].movable && must_leave(model, slot)).collect();
     slots.sort_by_key(|&slot| {
-        let part = model.part(slot);
-        (if model.slots[slot].home.lost { part.healthy_replicas } else { usize::MAX }, Reverse(part.bytes))
+        let partition = model.partition_of(slot);
+        (
+            if model.slots[slot].home.lost { partition.healthy_replicas } else { usize::MAX },
+            Reverse(partition.bytes),
+        )
     });
     for slot in slots {
         leave_closed_brokers(model, slot);
@@ -44,17 +47,21 @@ pub(super) fn evict(model: &mut Model<'_>) {
 
 /// Returns the number of other replicas that the new rack of a leaving slot may have.
 fn most_in_rack(model: &Model<'_>, slot: usize) -> usize {
-    if model.part(slot).keeps_racks { model.others_in_rack(slot, model.rack(slot)) } else { usize::MAX }
+    if model.partition_of(slot).keeps_racks {
+        model.others_in_rack(slot, model.rack(slot))
+    } else {
+        usize::MAX
+    }
 }
 
 /// Moves either all replicas of a slot's partition off closed brokers, or none. The controller rejects a
 /// reassignment that keeps a cordoned broker, and one that keeps a lost replica copies its data but never
 /// completes.
 fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
-    let mut slots: Vec<_> = model.closed_slots(model.slots[slot].part).collect();
+    let mut slots: Vec<_> = model.closed_slots(model.slots[slot].partition).collect();
     let takers = model.open.iter().filter(|&&to| model.accepts(slot, to, FillLimit::LastResort));
     let racks: Vec<_> = takers.take(slots.len()).map(|&to| model.nodes[to].rack).collect();
-    if racks.len() < slots.len() || model.part(slot).keeps_racks {
+    if racks.len() < slots.len() || model.partition_of(slot).keeps_racks {
         // The exception is replacing only some of the lost replicas, which a plan for all goals leaves to the
         // plan for lost replicas.
         if model.all_goals || slots.iter().any(|&slot| !model.slots[slot].home.lost) {
@@ -73,14 +80,15 @@ fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
 /// Moves replicas from racks with several of them to racks with at least two fewer.
 pub(super) fn spread_over_racks(model: &mut Model<'_>) {
     let racks: BTreeSet<_> = model.open.iter().map(|&node| model.nodes[node].rack).collect();
-    for part in 0..model.partitions.len() {
+    for partition in 0..model.partitions.len() {
         loop {
-            let steps = model.partitions[part].slots.clone().filter_map(|slot| {
+            let steps = model.partitions[partition].slots.clone().filter_map(|slot| {
                 let Slot { node, movable, .. } = model.slots[slot];
                 let others = model.others_in_rack(slot, model.rack(slot));
-                let most = (others > 0 && movable && !model.has_closed_slot(slot)).then(|| others - 1)?;
-                racks.iter().find(|&&rack| model.others_in_rack(slot, rack) <= most)?;
-                let to = best_broker(model, slot, FillLimit::ToLimit, most)?;
+                let max_in_rack =
+                    (others > 0 && movable && !model.has_closed_slot(slot)).then(|| others - 1)?;
+                racks.iter().find(|&&rack| model.others_in_rack(slot, rack) <= max_in_rack)?;
+                let to = best_broker(model, slot, FillLimit::ToLimit, max_in_rack)?;
                 Some((Reverse((others, model.is_copy(slot), model.bins[node].count)), slot, to))
             });
             let Some((_, slot, to)) = steps.min() else { break };
@@ -116,21 +124,21 @@ fn move_off_disk(model: &mut Model<'_>, slot: usize, fill: FillLimit) -> bool {
     let Slot { node, dir, .. } = model.slots[slot];
     let dirs = model.dirs_with_room(slot, node, fill).filter(|&to| model.disk(Some(to)) != model.disk(dir));
     let nearby = dirs.min_by_key(|&to| model.bins[to].count);
-    let most = (!model.has_closed_slot(slot)).then(|| model.others_in_rack(slot, model.rack(slot)));
-    let to = nearby.or_else(|| best_broker(model, slot, fill, most?));
+    let max_in_rack = (!model.has_closed_slot(slot)).then(|| model.others_in_rack(slot, model.rack(slot)));
+    let to = nearby.or_else(|| best_broker(model, slot, fill, max_in_rack?));
     to.is_some_and(|to| model.relocate(slot, to, fill, Reason::Disk))
 }
 
-/// Chooses another broker for a slot, in a rack with at most `most` other replicas of the partition.
-fn best_broker(model: &Model<'_>, slot: usize, fill: FillLimit, most: usize) -> Option<usize> {
-    let topic = model.part(slot).topic;
+/// Chooses another broker for a slot, in a rack with at most `max_in_rack` other replicas of the partition.
+fn best_broker(model: &Model<'_>, slot: usize, fill: FillLimit, max_in_rack: usize) -> Option<usize> {
+    let topic = model.partition_of(slot).topic;
     let mean = (model.topics[topic].slots.len() / model.open.len().max(1)) as i64;
     let choices = model.open.iter().filter_map(|&to| {
         let others = model.others_in_rack(slot, model.nodes[to].rack);
-        (others <= most && model.accepts(slot, to, fill)).then(|| {
+        (others <= max_in_rack && model.accepts(slot, to, fill)).then(|| {
             let is_tight = model.dirs_with_room(slot, to, FillLimit::ToMargin).next().is_none();
             let bin = &model.bins[to];
-            let [of_topic, _] = model.of_topic(topic, to);
+            let [of_topic, _] = model.topic_counts(topic, to);
             // Safety ranks first. Ties are broken by the spread of the topic, the replica count and the
             // bytes.
             let safety = (others, model.nodes[to].degraded, is_tight);

@@ -18,13 +18,13 @@ fn scatter(number: usize) -> u32 {
 
 impl<'a> Model<'a> {
     /// Returns the partition of a slot.
-    pub(super) fn part(&self, slot: usize) -> &PartitionState<'a> {
-        &self.partitions[self.slots[slot].part]
+    pub(super) fn partition_of(&self, slot: usize) -> &PartitionState<'a> {
+        &self.partitions[self.slots[slot].partition]
     }
 
     /// Returns all slots of a slot's partition.
     pub(super) fn siblings(&self, slot: usize) -> &[Slot] {
-        &self.slots[self.part(slot).slots.clone()]
+        &self.slots[self.partition_of(slot).slots.clone()]
     }
 
     /// Returns the replica that the slot's partition had on a broker before the first step.
@@ -45,8 +45,8 @@ impl<'a> Model<'a> {
     }
 
     /// True if a partition may be changed to balance the load.
-    pub(super) fn is_free(&self, part: usize) -> bool {
-        let PartitionState { fixed, ref slots, .. } = self.partitions[part];
+    pub(super) fn may_rebalance(&self, partition: usize) -> bool {
+        let PartitionState { fixed, ref slots, .. } = self.partitions[partition];
         !fixed && slots.clone().all(|slot| self.bins[self.slots[slot].node].open && !self.is_closed(slot))
     }
 
@@ -58,13 +58,13 @@ impl<'a> Model<'a> {
     }
 
     /// Returns a partition's closed slots. While it has any, only its log directories may change.
-    pub(super) fn closed_slots(&self, part: usize) -> impl Iterator<Item = usize> {
-        self.partitions[part].slots.clone().filter(|&slot| self.is_closed(slot))
+    pub(super) fn closed_slots(&self, partition: usize) -> impl Iterator<Item = usize> {
+        self.partitions[partition].slots.clone().filter(|&slot| self.is_closed(slot))
     }
 
     /// True if the slot's partition has a closed slot.
     pub(super) fn has_closed_slot(&self, slot: usize) -> bool {
-        self.closed_slots(self.slots[slot].part).next().is_some()
+        self.closed_slots(self.slots[slot].partition).next().is_some()
     }
 
     /// True if the slot's broker stays, and is in sync after the move.
@@ -74,12 +74,12 @@ impl<'a> Model<'a> {
     }
 
     pub(super) fn leads(&self, slot: usize) -> bool {
-        self.part(slot).lead == Some(slot)
+        self.partition_of(slot).leader_slot == Some(slot)
     }
 
     /// Returns the number of other replicas of the slot's partition in a rack.
     pub(super) fn others_in_rack(&self, slot: usize, rack: usize) -> usize {
-        let others = self.part(slot).slots.clone().filter(|&other| other != slot);
+        let others = self.partition_of(slot).slots.clone().filter(|&other| other != slot);
         others.filter(|&other| self.rack(other) == rack).count()
     }
 
@@ -104,7 +104,7 @@ impl<'a> Model<'a> {
     pub(super) fn allows(&self, slot: usize, to: usize) -> bool {
         self.keeps_racks(slot, self.nodes[self.bins[to].node].rack)
             && self.accepts(slot, to, FillLimit::ToMargin)
-            && self.is_free(self.slots[slot].part)
+            && self.may_rebalance(self.slots[slot].partition)
     }
 
     /// True if racks forbid every move between two bins. The check takes constant time.
@@ -128,7 +128,7 @@ impl<'a> Model<'a> {
     }
 
     /// Returns the replicas and the leaders of a topic on a broker.
-    pub(super) fn of_topic(&self, topic: usize, node: usize) -> [i64; 2] {
+    pub(super) fn topic_counts(&self, topic: usize, node: usize) -> [i64; 2] {
         let spread = &self.topics[topic];
         if let Some(counts) = spread.counts.get(node) {
             return counts.map(i64::from);
@@ -139,8 +139,8 @@ impl<'a> Model<'a> {
 
     /// Returns how many more replicas of its topic a slot's broker has than another broker.
     pub(super) fn surplus(&self, slot: usize, to: usize) -> i64 {
-        let topic = self.part(slot).topic;
-        self.of_topic(topic, self.slots[slot].node)[0] - self.of_topic(topic, self.bins[to].node)[0]
+        let topic = self.partition_of(slot).topic;
+        self.topic_counts(topic, self.slots[slot].node)[0] - self.topic_counts(topic, self.bins[to].node)[0]
     }
 
     /// Returns the open log directories of a broker.
@@ -152,7 +152,7 @@ impl<'a> Model<'a> {
     /// there, or else to the one with the fewest replicas. Returns false, and changes nothing, if there is no
     /// space.
     pub(super) fn relocate(&mut self, slot: usize, to: usize, fill: FillLimit, reason: Reason) -> bool {
-        let part = self.slots[slot].part;
+        let partition = self.slots[slot].partition;
         let node = self.bins[to].node;
         let former = self.home(slot, node).map(|home| home.dir);
         let best = |fill| {
@@ -162,10 +162,10 @@ impl<'a> Model<'a> {
             self.dirs_with_room(slot, to, fill).min_by_key(key)
         };
         let Some(dir) = best(FillLimit::ToMargin).or_else(|| best(fill)) else { return false };
-        let mut slots = self.partitions[part].slots.clone();
+        let mut slots = self.partitions[partition].slots.clone();
         let was_moved = slots.clone().any(|one| self.is_copy(one));
-        self.partitions[part].reason =
-            if was_moved { reason.min(self.partitions[part].reason) } else { reason };
+        self.partitions[partition].reason =
+            if was_moved { reason.min(self.partitions[partition].reason) } else { reason };
         let changes_broker = self.slots[slot].node != node;
         self.account_for(slot, -1);
         // If the plan moves a replica back to its broker and its original log directory is unknown, it stays
@@ -175,7 +175,7 @@ impl<'a> Model<'a> {
         self.slots[slot].dir = dir;
         self.account_for(slot, 1);
         self.steps += 1;
-        self.eager = true;
+        self.uses_low_thresholds = true;
         if !changes_broker && self.has_closed_slot(slot) {
             // The replicas of this partition cannot be reordered, and every move ends with the election of
             // the first one.
@@ -204,7 +204,7 @@ impl<'a> Model<'a> {
 
     /// Makes a slot the leader of its partition.
     pub(super) fn elect(&mut self, slot: usize) {
-        if let Some(former) = self.partitions[self.slots[slot].part].lead.replace(slot) {
+        if let Some(former) = self.partitions[self.slots[slot].partition].leader_slot.replace(slot) {
             self.count_leader(former, -1);
         }
         self.count_leader(slot, 1);
@@ -218,7 +218,7 @@ impl<'a> Model<'a> {
             self.count(slot, 1);
             self.count_barred(slot, 1);
             let one = self.slots[slot];
-            movable[one.node].extend(one.movable.then_some((scatter(one.part), slot)));
+            movable[one.node].extend(one.movable.then_some((scatter(one.partition), slot)));
         }
         self.nodes
             .iter_mut()
@@ -228,14 +228,14 @@ impl<'a> Model<'a> {
 
     /// Adds a movable slot to the counts of its current location (`sign` is 1), or removes it from them (-1).
     fn account_for(&mut self, slot: usize, sign: isize) {
-        let Slot { part, node, dir, .. } = self.slots[slot];
+        let Slot { partition, node, dir, .. } = self.slots[slot];
         self.count(slot, sign);
-        self.partitions[part].slots.clone().for_each(|one| self.count_barred(one, sign));
+        self.partitions[partition].slots.clone().for_each(|one| self.count_barred(one, sign));
         if let Some(disk) = self.disk(dir) {
             self.disks[disk].room -= sign as i128 * i128::from(self.stored(slot));
         }
         let movable = &mut self.nodes[node].movable;
-        let key = (scatter(part), slot);
+        let key = (scatter(partition), slot);
         if sign > 0 {
             movable.insert(key);
         } else {
@@ -245,15 +245,16 @@ impl<'a> Model<'a> {
 
     /// Adds a slot to the counts of its bins and its topic (`sign` is 1), or removes it from them (-1).
     fn count(&mut self, slot: usize, sign: isize) {
-        let Slot { part, node, dir, .. } = self.slots[slot];
-        let PartitionState { topic, weight, ref slots, .. } = self.partitions[part];
+        let Slot { partition, node, dir, .. } = self.slots[slot];
+        let PartitionState { topic, weight, ref slots, .. } = self.partitions[partition];
         for bin in [node].into_iter().chain(dir) {
             let bin = &mut self.bins[bin];
             bin.count = bin.count.wrapping_add_signed(sign);
             bin.weight = [0, 1].map(|kind| bin.weight[kind] + sign as f64 * weight[kind]);
         }
         if slots.len() == 1 {
-            self.nodes[node].singles = self.nodes[node].singles.wrapping_add_signed(sign);
+            self.nodes[node].single_replica_partitions =
+                self.nodes[node].single_replica_partitions.wrapping_add_signed(sign);
         }
         if let Some([replicas, _]) = self.topics[topic].counts.get_mut(node) {
             *replicas = replicas.wrapping_add_signed(sign as i32);
@@ -266,7 +267,7 @@ impl<'a> Model<'a> {
     /// Like [`Self::count`], but only for the leader counts.
     fn count_leader(&mut self, slot: usize, sign: isize) {
         let node = self.slots[slot].node;
-        let topic = self.part(slot).topic;
+        let topic = self.partition_of(slot).topic;
         self.nodes[node].leaders = self.nodes[node].leaders.wrapping_add_signed(sign);
         if let Some([_, leaders]) = self.topics[topic].counts.get_mut(node) {
             *leaders = leaders.wrapping_add_signed(sign as i32);
@@ -280,7 +281,7 @@ impl<'a> Model<'a> {
         if !movable || !self.nodes[node].running {
             return;
         }
-        let slots = self.part(slot).slots.clone();
+        let slots = self.partition_of(slot).slots.clone();
         for other in slots.clone() {
             let rack = self.rack(other);
             if (slots.start..other).all(|earlier| self.rack(earlier) != rack) && !self.keeps_racks(slot, rack)

@@ -69,17 +69,17 @@ impl Scale {
     }
 
     /// Describes the move of a slot to the bin `to`.
-    pub(super) fn offer(&self, model: &Model<'_>, slot: usize, to: usize) -> SwapCandidate {
-        let part = model.part(slot);
+    pub(super) fn candidate(&self, model: &Model<'_>, slot: usize, to: usize) -> SwapCandidate {
+        let partition = model.partition_of(slot);
         let from = model.slots[slot].node;
         let onto = model.bins[to].node;
-        let [here, there] = [from, onto].map(|node| model.of_topic(part.topic, node)[0]);
-        let mean = (model.topics[part.topic].slots.len() / model.open.len()) as i64;
+        let [here, there] = [from, onto].map(|node| model.topic_counts(partition.topic, node)[0]);
+        let mean = (model.topics[partition.topic].slots.len() / model.open.len()) as i64;
         SwapCandidate {
             slot: Some(slot),
             cost: model.cost(slot, to),
-            weight: [0, 1].map(|kind| part.weight[kind] / self.0[kind]),
-            topic: Some(part.topic),
+            weight: [0, 1].map(|kind| partition.weight[kind] / self.0[kind]),
+            topic: Some(partition.topic),
             keeps_topic: from == onto || here > there || (here >= mean && there <= mean + 1),
         }
     }
@@ -101,14 +101,15 @@ pub(super) fn is_harmless(
 ) -> bool {
     let (gain, moved) = Scale::gain(gap, out, back);
     let after = [0, 1].map(|kind| gap[kind] - 2.0 * (out.weight[kind] - back.weight[kind]));
-    let stays_even = after.iter().all(|gap| gap.abs() <= TOLERANCE / if model.eager { 2.0 } else { 8.0 });
+    let stays_even =
+        after.iter().all(|gap| gap.abs() <= TOLERANCE / if model.uses_low_thresholds { 2.0 } else { 8.0 });
     // The small term covers rounding errors.
     stays_even || out.weight == back.weight || gain >= (drift(model, gap) - 1e-9) * moved
 }
 
 /// Returns the gain for each unit of moved weight that a drift can cause. It is 0 after the first copy.
 fn drift(model: &Model<'_>, gap: [f64; 2]) -> f64 {
-    if model.eager { 0.0 } else { DRIFT * (1.0 + gap[0].abs() + gap[1].abs()) }
+    if model.uses_low_thresholds { 0.0 } else { DRIFT * (1.0 + gap[0].abs() + gap[1].abs()) }
 }
 
 /// Balances bytes and traffic across brokers.
@@ -146,13 +147,13 @@ fn even(model: &mut Model<'_>, bins: &[usize]) {
 /// tolerance.
 fn excess(model: &Model<'_>, [bytes, traffic]: [f64; 2]) -> Option<(f64, Reason)> {
     let larger = if bytes >= traffic { (bytes, Reason::Bytes) } else { (traffic, Reason::Traffic) };
-    (larger.0 > if model.eager { TOLERANCE / 2.0 } else { TOLERANCE }).then_some(larger)
+    (larger.0 > if model.uses_low_thresholds { TOLERANCE / 2.0 } else { TOLERANCE }).then_some(larger)
 }
 
 /// Swaps heavy replicas of one bin for light ones of another. Returns true if any moved.
 fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
-    let heavy = offers(model, scale, from, to);
-    let mut light = offers(model, scale, to, from);
+    let heavy = sorted_candidates(model, scale, from, to);
+    let mut light = sorted_candidates(model, scale, to, from);
     let steps = model.steps;
     for out in heavy {
         let gap = scale.gap(model, from, to);
@@ -168,9 +169,9 @@ fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
         let Some((_, at)) = worthy.max_by(|a, b| a.0.total_cmp(&b.0)) else { continue };
         // The candidates are checked again, because earlier swaps have changed the free space and the topics'
         // counts.
-        let renew = |offer: SwapCandidate, to| match offer.slot {
-            Some(slot) => model.allows(slot, to).then(|| scale.offer(model, slot, to)),
-            None => Some(offer),
+        let renew = |candidate: SwapCandidate, to| match candidate.slot {
+            Some(slot) => model.allows(slot, to).then(|| scale.candidate(model, slot, to)),
+            None => Some(candidate),
         };
         let Some(out) = renew(out, to) else { continue };
         if let Some(back) = renew(at.map_or(SwapCandidate::NOTHING, |at| light.remove(at)), from)
@@ -184,11 +185,11 @@ fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
 }
 
 /// Returns the slots that may move. Slots that narrow the gap most, or widen it least, are first.
-fn offers(model: &Model<'_>, scale: &Scale, from: usize, to: usize) -> Vec<SwapCandidate> {
+fn sorted_candidates(model: &Model<'_>, scale: &Scale, from: usize, to: usize) -> Vec<SwapCandidate> {
     let gap = scale.gap(model, from, to);
-    let slots = model.candidates(from, to).filter(|&slot| !model.part(slot).pinned);
-    let mut offers: Vec<_> = slots.map(|slot| scale.offer(model, slot, to)).collect();
-    let effect = |offer: &SwapCandidate| offer.weight[0] * gap[0] + offer.weight[1] * gap[1];
-    offers.sort_unstable_by(|a, b| effect(b).total_cmp(&effect(a)).then(a.slot.cmp(&b.slot)));
-    offers
+    let slots = model.candidates(from, to).filter(|&slot| !model.partition_of(slot).pinned);
+    let mut candidates: Vec<_> = slots.map(|slot| scale.candidate(model, slot, to)).collect();
+    let effect = |candidate: &SwapCandidate| candidate.weight[0] * gap[0] + candidate.weight[1] * gap[1];
+    candidates.sort_unstable_by(|a, b| effect(b).total_cmp(&effect(a)).then(a.slot.cmp(&b.slot)));
+    candidates
 }

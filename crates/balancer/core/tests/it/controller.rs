@@ -34,7 +34,7 @@ impl Controller {
 
     /// Carries out the requests of one step. Panics if the real controller would refuse a new target.
     pub(crate) fn apply(&mut self, actions: &Actions) {
-        actions.settings.iter().for_each(|setting| self.set(setting));
+        actions.config_changes.iter().for_each(|setting| self.set(setting));
         let dir_of = |cluster: &Cluster, id: NodeId, path: &str| {
             cluster.brokers[id as usize].dirs.iter().position(|dir| dir.path == path).unwrap()
         };

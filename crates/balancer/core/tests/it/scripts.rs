@@ -250,7 +250,7 @@ impl Script {
             self.controller.apply(&actions);
         }
         if words.iter().any(|word| *word != "stale") {
-            if is_tick { self.continuous.failed() } else { self.mover.failed() }
+            if is_tick { self.continuous.on_request_failed() } else { self.mover.on_request_failed() }
         }
         Ok([text::actions(&actions), state].concat())
     }

@@ -15,10 +15,10 @@ use tracing::{info, warn};
 pub(super) struct StateLogger {
     pause: Option<Discriminant<Pause>>,
     problems: Vec<Discriminant<Problem>>,
-    given_up: BTreeSet<NodeId>,
+    lost_brokers: BTreeSet<NodeId>,
     failed_dirs: BTreeSet<NodeId>,
     /// True if the last write of the outages has failed.
-    is_unstored: bool,
+    outage_write_failed: bool,
     nearly_full: Vec<NodeId>,
     error: Option<ErrorCode>,
 }
@@ -26,13 +26,13 @@ pub(super) struct StateLogger {
 impl StateLogger {
     /// Logs what has changed since the previous step's report.
     pub(super) fn report(&mut self, report: &StepReport) {
-        for id in report.lost_brokers.difference(&self.given_up) {
+        for id in report.lost_brokers.difference(&self.lost_brokers) {
             warn!(
                 "Broker {id} has been down for ottla.balance.broker.timeout.ms. The balancer recreates its \
                  replicas on other brokers"
             );
         }
-        self.given_up.clone_from(&report.lost_brokers);
+        self.lost_brokers.clone_from(&report.lost_brokers);
         for id in report.failed_dirs.difference(&self.failed_dirs) {
             warn!(
                 "A log directory of broker {id} has been offline for ottla.balance.broker.timeout.ms. The \
@@ -86,14 +86,16 @@ impl StateLogger {
         }
     }
 
-    pub(super) fn failed(&mut self, error: &Error) {
+    pub(super) fn on_step_failed(&mut self, error: &Error) {
         if self.error.replace(error.code()) != Some(error.code()) {
             warn!("A request of the balancer has failed: {error}. The balancer tries again");
         }
     }
 
-    pub(super) fn stored(&mut self, outcome: Result<(), String>) {
-        if let (false, Err(error)) = (std::mem::replace(&mut self.is_unstored, outcome.is_err()), outcome) {
+    pub(super) fn on_outage_write(&mut self, outcome: Result<(), String>) {
+        if let (false, Err(error)) =
+            (std::mem::replace(&mut self.outage_write_failed, outcome.is_err()), outcome)
+        {
             warn!(
                 "The balancer cannot store the start times of outages: {error}. Until a retry succeeds, the \
                  timeout for a dead broker restarts if another broker takes over the balancer"
@@ -101,7 +103,7 @@ impl StateLogger {
         }
     }
 
-    pub(super) fn succeeded(&mut self) {
+    pub(super) fn on_step_succeeded(&mut self) {
         if self.error.take().is_some() {
             info!("The balancer's requests succeed again");
         }

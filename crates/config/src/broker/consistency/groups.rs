@@ -11,9 +11,9 @@ use crate::{
     value::has_duplicates,
 };
 
-pub(super) fn check(layers: &Layers, rules: &mut Vec<RuleViolation>) {
+pub(super) fn check(layers: &Layers, violations: &mut Vec<RuleViolation>) {
     if !serves(layers, "classic") && !layers.list(PROTOCOLS).is_empty() {
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             PROTOCOLS,
             "Disabling the 'classic' protocol is not supported.",
             "add classic",
@@ -21,37 +21,41 @@ pub(super) fn check(layers: &Layers, rules: &mut Vec<RuleViolation>) {
     }
     for kind in ["consumer", "share", "streams"] {
         for name in ["heartbeat.interval.ms", "session.timeout.ms", "assignment.interval.ms"] {
-            rules.extend(limits(layers, kind, name));
+            violations.extend(limits(layers, kind, name));
         }
         let heartbeat = key(kind, "heartbeat.interval.ms").name;
         let session = key(kind, "session.timeout.ms").name;
         if layers.number(heartbeat) >= layers.number(session) {
             let problem = format!("{heartbeat} must be less than {session}");
-            rules.push(RuleViolation::new(heartbeat, problem, "use at most a third of the session timeout"));
+            violations.push(RuleViolation::new(
+                heartbeat,
+                problem,
+                "use at most a third of the session timeout",
+            ));
         }
     }
     for name in ["num.standby.replicas", "task.offset.interval.ms", "num.warmup.replicas"] {
-        rules.extend(limits(layers, "streams", name));
+        violations.extend(limits(layers, "streams", name));
     }
     let tags = key("streams", "rack.aware.assignment.tags");
     if layers.explicit_text(tags.name).is_some_and(|text| has_duplicates(tags, text)) {
         let problem = format!("{} must not contain duplicate tag keys.", tags.name);
-        rules.push(RuleViolation::new(tags.name, problem, "name each tag once"));
+        violations.push(RuleViolation::new(tags.name, problem, "name each tag once"));
     }
-    assignors(layers, CONSUMER_ASSIGNORS, rules);
-    assignors(layers, STREAMS_ASSIGNORS, rules);
-    assignors(layers, SHARE_ASSIGNORS, rules);
-    deliveries(layers, rules);
+    assignors(layers, CONSUMER_ASSIGNORS, violations);
+    assignors(layers, STREAMS_ASSIGNORS, violations);
+    assignors(layers, SHARE_ASSIGNORS, violations);
+    deliveries(layers, violations);
 }
 
 /// Checks the limits on record delivery in share groups. As in Kafka, the message names the setting that must
 /// be larger first.
-fn deliveries(layers: &Layers, rules: &mut Vec<RuleViolation>) {
+fn deliveries(layers: &Layers, violations: &mut Vec<RuleViolation>) {
     let mut at_least = |high: &str, low: &str| {
         let high = key("share", high).name;
         let low = key("share", low).name;
         if layers.number(high) < layers.number(low) {
-            rules.push(out_of_order(layers, high, "greater", low));
+            violations.push(out_of_order(layers, high, "greater", low));
         }
     };
     for name in ["delivery.count.limit", "partition.max.record.locks", "record.lock.duration.ms"] {
@@ -89,19 +93,19 @@ fn limits(layers: &Layers, kind: &str, name: &str) -> Option<RuleViolation> {
 }
 
 /// Refuses custom assignors. Silently ignoring one would assign partitions in a way that violates its rules.
-fn assignors(layers: &Layers, key: &'static str, rules: &mut Vec<RuleViolation>) {
+fn assignors(layers: &Layers, key: &'static str, violations: &mut Vec<RuleViolation>) {
     let mut names = Vec::new();
     for text in layers.list(key) {
         match assignor(key, &text) {
             Some(name) if names.contains(&name) => {
                 let problem =
                     format!("Assignor name '{name}' is already registered by another configured assignor");
-                rules.push(RuleViolation::new(key, problem, "name each assignor once"));
+                violations.push(RuleViolation::new(key, problem, "name each assignor once"));
             }
             Some(name) => names.push(name),
             None => {
                 let own = table::find(Scope::Broker, key).and_then(Key::default_text).unwrap_or_default();
-                rules.push(custom_class_violation(
+                violations.push(custom_class_violation(
                     key,
                     &text,
                     format!("name only Kafka's own assignors: {own}"),

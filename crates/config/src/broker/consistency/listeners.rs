@@ -9,27 +9,27 @@ use crate::{
     settings::Layers,
 };
 
-pub(super) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>) {
+pub(super) fn check(config: &BrokerConfig, layers: &Layers, violations: &mut Vec<RuleViolation>) {
     // Malformed listeners are left out of `config`, so if there are any, some checks are skipped because they
     // would only report follow-on errors.
-    let is_whole = !rules.iter().any(|rule| {
-        matches!(rule.key, "listeners" | "advertised.listeners" | "listener.security.protocol.map")
+    let is_well_formed = !violations.iter().any(|violation| {
+        matches!(violation.key, "listeners" | "advertised.listeners" | "listener.security.protocol.map")
     });
-    distinct_listeners(config, layers, rules);
-    if is_whole {
-        controller_listeners(config, rules);
-        controller_names_are_served(config, rules);
+    distinct_listeners(config, layers, violations);
+    if is_well_formed {
+        controller_listeners(config, violations);
+        controller_names_are_served(config, violations);
     }
-    inter_broker_differs_from_controllers(config, layers, rules);
-    advertised(config, rules);
-    if is_whole && config.is_broker {
-        advertised_is_served(config, rules);
-        inter_broker_is_advertised(config, rules);
+    inter_broker_differs_from_controllers(config, layers, violations);
+    advertised(config, violations);
+    if is_well_formed && config.is_broker {
+        advertised_is_served(config, violations);
+        inter_broker_is_advertised(config, violations);
     }
 }
 
 /// Checks that the node has controller listeners, and other listeners, only as its roles allow.
-fn controller_listeners(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
+fn controller_listeners(config: &BrokerConfig, violations: &mut Vec<RuleViolation>) {
     let listeners = &config.listeners;
     if listeners.controllers.is_empty() || listeners.listeners.is_empty() {
         return;
@@ -38,7 +38,7 @@ fn controller_listeners(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
     let all = listeners.listeners.iter().all(|listener| listener.is_controller);
     let first = &listeners.controllers[0];
     if config.is_controller && !any {
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             "listeners",
             "controller.listener.names must contain at least one value appearing in the 'listeners' configuration \
              when running the KRaft controller role",
@@ -46,7 +46,7 @@ fn controller_listeners(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
         ));
     }
     if config.is_controller && !config.is_broker && !all {
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             "listeners",
             "The listeners config must only contain KRaft controller listeners from controller.listener.names when \
              process.roles=controller",
@@ -54,7 +54,7 @@ fn controller_listeners(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
         ));
     }
     if config.is_broker && !config.is_controller && any {
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             "listeners",
             "controller.listener.names must not contain a value appearing in the 'listeners' configuration \
              when running KRaft with just the broker role",
@@ -65,7 +65,7 @@ fn controller_listeners(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
 
 /// Checks that a controller listens on each of `controller.listener.names`. If it listens on none of them,
 /// `controller_listeners` reports that instead.
-fn controller_names_are_served(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
+fn controller_names_are_served(config: &BrokerConfig, violations: &mut Vec<RuleViolation>) {
     let listeners = &config.listeners;
     let is_served = |name: &&String| listeners.listeners.iter().any(|it| it.endpoint.name == **name);
     let (served, missing): (Vec<_>, Vec<_>) = listeners.controllers.iter().partition(is_served);
@@ -73,7 +73,7 @@ fn controller_names_are_served(config: &BrokerConfig, rules: &mut Vec<RuleViolat
         && !served.is_empty()
         && let Some(name) = missing.first()
     {
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             "listeners",
             "controller.listener.names must only contain values appearing in the 'listeners' configuration \
              when running the KRaft controller role",
@@ -85,12 +85,12 @@ fn controller_names_are_served(config: &BrokerConfig, rules: &mut Vec<RuleViolat
 fn inter_broker_differs_from_controllers(
     config: &BrokerConfig,
     layers: &Layers,
-    rules: &mut Vec<RuleViolation>,
+    violations: &mut Vec<RuleViolation>,
 ) {
     let listeners = &config.listeners;
     let named = layers.text("inter.broker.listener.name").map(|name| name.to_uppercase());
     if let Some(name) = named.filter(|name| listeners.controllers.contains(name)) {
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             "inter.broker.listener.name",
             format!("inter.broker.listener.name must not be a listener of the controller, but it is {name}"),
             "name the listener for connections between brokers, such as PLAINTEXT",
@@ -99,16 +99,17 @@ fn inter_broker_differs_from_controllers(
 }
 
 /// Checks that listeners have different names and ports. Port 0 may repeat.
-fn distinct_listeners(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>) {
+fn distinct_listeners(config: &BrokerConfig, layers: &Layers, violations: &mut Vec<RuleViolation>) {
     let endpoints: Vec<&Endpoint> =
         config.listeners.listeners.iter().map(|listener| &listener.endpoint).collect();
-    let shown = format!("listeners: [{}]", layers.list("listeners").join(", "));
+    let listed = format!("listeners: [{}]", layers.list("listeners").join(", "));
     let mut refuse = |problem: String, remedy: String| {
-        rules.push(RuleViolation::new("listeners", problem, remedy).with_prefix(MessagePrefix::Listeners));
+        violations
+            .push(RuleViolation::new("listeners", problem, remedy).with_prefix(MessagePrefix::Listeners));
     };
     for (index, one) in endpoints.iter().enumerate() {
         if endpoints[..index].iter().any(|other| other.name == one.name) {
-            let problem = format!("Each listener must have a different name, {shown}");
+            let problem = format!("Each listener must have a different name, {listed}");
             refuse(problem, format!("rename one of the listeners {}", one.name));
         }
     }
@@ -119,48 +120,48 @@ fn distinct_listeners(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Ru
         }
         let hosts: Vec<&str> =
             endpoints.iter().filter(|it| it.port == port).map(|it| it.host.as_str()).collect();
-        if let Some(problem) = shared_port(&hosts, port, &shown) {
+        if let Some(problem) = shared_port(&hosts, port, &listed) {
             refuse(problem, format!("give one of the listeners on port {port} another port"));
         }
     }
 }
 
 /// Returns the problem if these hosts cannot share a port. Only one IPv4 and one IPv6 address can.
-fn shared_port(hosts: &[&str], port: u16, shown: &str) -> Option<String> {
+fn shared_port(hosts: &[&str], port: u16, listed: &str) -> Option<String> {
     let ipv4 = hosts.iter().filter(|host| host.parse::<Ipv4Addr>().is_ok()).count();
     let ipv6 = hosts.iter().filter(|host| host.contains(':')).count();
     let names = hosts.len() - ipv4 - ipv6;
     if hosts.len() == 1 || (ipv4 == 1 && ipv6 == 1 && names == 0) {
         None
     } else if names > 1 {
-        Some(format!("Each listener must have a different port, {shown}"))
+        Some(format!("Each listener must have a different port, {listed}"))
     } else if ipv4 + ipv6 == 2 {
         Some(format!(
-            "If you have two listeners on the same port then one needs to be IPv4 and the other IPv6, {shown}, \
+            "If you have two listeners on the same port then one needs to be IPv4 and the other IPv6, {listed}, \
              port: {port}"
         ))
     } else {
         Some(format!(
             "Each listener must have a different port unless exactly one listener has an IPv4 address and the \
-             other IPv6 address, {shown}, port: {port}"
+             other IPv6 address, {listed}, port: {port}"
         ))
     }
 }
 
 /// Checks `advertised.listeners`, also on controllers, as Kafka does.
-fn advertised(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
+fn advertised(config: &BrokerConfig, violations: &mut Vec<RuleViolation>) {
     let advertised = &config.listeners.advertised;
     for (index, endpoint) in advertised.iter().enumerate() {
         if advertised[..index].iter().any(|other| other.name == endpoint.name) {
-            let shown: Vec<String> = advertised.iter().map(ToString::to_string).collect();
-            rules.push(RuleViolation::new(
+            let listed: Vec<String> = advertised.iter().map(ToString::to_string).collect();
+            violations.push(RuleViolation::new(
                 "advertised.listeners",
-                format!("Each listener must have a different name, listeners: {}", shown.join(",")),
+                format!("Each listener must have a different name, listeners: {}", listed.join(",")),
                 format!("remove one of the addresses of {}", endpoint.name),
             ));
         }
         if endpoint.host == "0.0.0.0" {
-            rules.push(RuleViolation::new(
+            violations.push(RuleViolation::new(
                 "advertised.listeners",
                 "advertised.listeners cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP address.",
                 format!("set advertised.listeners={}://localhost:{} or a name clients can reach", endpoint.name, endpoint.port),
@@ -170,19 +171,19 @@ fn advertised(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
 }
 
 /// Checks that `listeners` contains every advertised listener.
-fn advertised_is_served(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
+fn advertised_is_served(config: &BrokerConfig, violations: &mut Vec<RuleViolation>) {
     let listeners = &config.listeners;
     let served: Vec<&str> = listeners.listeners.iter().map(|it| it.endpoint.name.as_str()).collect();
     let of_brokers = || listeners.advertised.iter().filter(|it| !listeners.controllers.contains(&it.name));
-    let found: Vec<&str> = of_brokers().map(|endpoint| endpoint.name.as_str()).collect();
+    let advertised_names: Vec<&str> = of_brokers().map(|endpoint| endpoint.name.as_str()).collect();
     for endpoint in of_brokers() {
         if !served.contains(&endpoint.name.as_str()) {
-            rules.push(RuleViolation::new(
+            violations.push(RuleViolation::new(
                 "advertised.listeners",
                 format!(
                     "advertised.listeners listener names must be equal to or a subset of the ones defined in \
                      listeners. Found {}. The valid options based on the current configuration are {}",
-                    found.join(","),
+                    advertised_names.join(","),
                     served.join(",")
                 ),
                 format!(
@@ -194,7 +195,7 @@ fn advertised_is_served(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
     }
 }
 
-fn inter_broker_is_advertised(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
+fn inter_broker_is_advertised(config: &BrokerConfig, violations: &mut Vec<RuleViolation>) {
     let listeners = &config.listeners;
     let Some(name) = &listeners.inter_broker else { return };
     if listeners.protocol(name).is_some()
@@ -215,7 +216,7 @@ fn inter_broker_is_advertised(config: &BrokerConfig, rules: &mut Vec<RuleViolati
                 options.join(",")
             )
         };
-        rules.push(RuleViolation::new(
+        violations.push(RuleViolation::new(
             "inter.broker.listener.name",
             problem,
             match options.first() {

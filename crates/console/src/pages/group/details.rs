@@ -22,15 +22,15 @@ pub(crate) struct Member {
 
 /// The progress of a group in one partition.
 pub(crate) struct Position {
-    pub at: TopicPartition,
+    pub partition: TopicPartition,
     pub leader: NodeId,
     /// The first record that the group has not finished. `None` before its first commit.
-    pub next: Option<i64>,
+    pub next_offset: Option<i64>,
     /// The offset range of the partition. `None` if its leader does not respond.
     pub offsets: Option<Range<i64>>,
     pub lag: Option<i64>,
     /// The offset of the next record that the group has to process.
-    pub waiting: Option<i64>,
+    pub waiting_offset: Option<i64>,
     pub age: Age,
 }
 
@@ -50,10 +50,10 @@ impl GroupDetails {
         Self::gather_with(client, id, 0).await
     }
 
-    /// Like [`gather`](Self::gather), but also requests the report sections in `parts`.
-    pub(super) async fn gather_with(client: &Client, id: &str, parts: i32) -> Result<Self> {
+    /// Like [`gather`](Self::gather), but also requests the report sections in `sections`.
+    pub(super) async fn gather_with(client: &Client, id: &str, sections: i32) -> Result<Self> {
         let (nodes, snapshot) =
-            ottla_gatherer::gather(client, ottla_gatherer::GROUPS | parts, Some(id)).await?;
+            ottla_gatherer::gather(client, ottla_gatherer::GROUPS | sections, Some(id)).await?;
         let groups = GroupIndex::of(&snapshot);
         let Some(listed) = groups.listed().next() else {
             // This request fails with the right error if the user may not see the group, or if its
@@ -70,12 +70,12 @@ impl GroupDetails {
             )));
         };
         let position = |it: &ottla_diagnosis::Position<'_>| Position {
-            at: it.at(),
-            leader: it.place.leader,
-            next: (it.place.offset >= 0).then_some(it.place.offset),
+            partition: it.partition(),
+            leader: it.group_position.leader,
+            next_offset: (it.group_position.offset >= 0).then_some(it.group_position.offset),
             offsets: it.log.map(|log| log.start..log.end.max(log.start)),
             lag: it.lag(),
-            waiting: it.waiting(),
+            waiting_offset: it.waiting_offset(),
             age: it.age(),
         };
         let mut positions: Vec<_> = groups.positions(listed).iter().map(position).collect();
@@ -89,8 +89,8 @@ impl GroupDetails {
         })
     }
 
-    pub(crate) fn is_queue(&self) -> bool {
-        self.listed.is_queue()
+    pub(crate) fn is_share_group(&self) -> bool {
+        self.listed.is_share_group()
     }
 
     /// Returns the name of the tool for this type of group.
@@ -116,7 +116,7 @@ async fn members(client: &Client, group: &GroupLag) -> Result<Vec<Member>> {
     let of_topic = |name: &str, indexes: &[i32]| {
         Vec::from_iter(indexes.iter().map(|index| TopicPartition::new(name, *index)))
     };
-    let found = match group.kind.as_str() {
+    let described = match group.kind.as_str() {
         "share" => client.share_group(&group.id).await.map(|group| {
             Vec::from_iter(group.members.iter().map(|it| {
                 let topics = it.assignment.topic_partitions.iter();
@@ -132,11 +132,14 @@ async fn members(client: &Client, group: &GroupLag) -> Result<Vec<Member>> {
             Vec::from_iter(group.members.iter().map(|it| {
                 let mut partitions = Vec::new();
                 for tasks in &it.assignment.active_tasks {
-                    for part in
-                        group.subtopologies.iter().filter(|part| part.subtopology_id == tasks.subtopology_id)
+                    for subtopology in group
+                        .subtopologies
+                        .iter()
+                        .filter(|subtopology| subtopology.subtopology_id == tasks.subtopology_id)
                     {
-                        let own = part.repartition_source_topics.iter().map(|topic| topic.name.as_str());
-                        let topics = part.source_topics.iter().map(|name| name.as_str()).chain(own);
+                        let own =
+                            subtopology.repartition_source_topics.iter().map(|topic| topic.name.as_str());
+                        let topics = subtopology.source_topics.iter().map(|name| name.as_str()).chain(own);
                         partitions.extend(topics.flat_map(|name| of_topic(name, &tasks.partitions)));
                     }
                 }
@@ -151,9 +154,9 @@ async fn members(client: &Client, group: &GroupLag) -> Result<Vec<Member>> {
                 .collect()
         }),
     };
-    match found {
+    match described {
         // Some groups have no partition assignments, such as those of Kafka Connect workers.
         Err(Error::NoConsumerGroup { .. } | Error::NoTopology { .. }) => Ok(Vec::new()),
-        found => Ok(found?),
+        described => Ok(described?),
     }
 }

@@ -13,10 +13,10 @@ use crate::{
 /// Returns the record counts of a share group, its blocking key, and a link to its dead letters.
 pub(super) async fn show(request: &Request, details: &GroupDetails) -> Markup {
     let loaded = details.reports.all().flat_map(|it| &it.queues).filter(|it| it.load_error.is_none());
-    let queues: Vec<&SharePartitionReport> = loaded.collect();
+    let share_partitions: Vec<&SharePartitionReport> = loaded.collect();
     let sum = |of: fn(&SharePartitionReport) -> i64| {
         let bound = if details.diagnosis.is_lag_complete { "" } else { "≥ " };
-        format!("{bound}{}", number(queues.iter().map(|it| of(it)).sum::<i64>()))
+        format!("{bound}{}", number(share_partitions.iter().map(|it| of(it)).sum::<i64>()))
     };
     html! {
         (html::tiles(&[
@@ -25,10 +25,10 @@ pub(super) async fn show(request: &Request, details: &GroupDetails) -> Markup {
             ("Waiting for their key", sum(|it| it.waiting_for_key)),
             ("Waiting for a dead letter", sum(|it| it.waiting_for_dead_letter)),
         ]))
-        @if let Some(key) = blocking_key(request, details, &queues).await { (key) }
-        @if let Some(topic) = queues.iter().find_map(|it| it.dead_letter_topic.as_deref()) {
+        @if let Some(key) = blocking_key(request, details, &share_partitions).await { (key) }
+        @if let Some(topic) = share_partitions.iter().find_map(|it| it.dead_letter_topic.as_deref()) {
             p { a href=(html::url("/topics/records", &[("topic", topic)])) { "Dead letters in " (topic) } }
-        } @else if queues.first().is_some_and(|it| !it.hides_dead_letters) {
+        } @else if share_partitions.first().is_some_and(|it| !it.hides_dead_letters) {
             p.hint { "Rejected records are dropped. Set " code { "errors.deadletterqueue.topic.name" } " to keep them." }
         }
     }
@@ -40,26 +40,28 @@ pub(super) async fn show(request: &Request, details: &GroupDetails) -> Markup {
 async fn blocking_key(
     request: &Request,
     details: &GroupDetails,
-    queues: &[&SharePartitionReport],
+    share_partitions: &[&SharePartitionReport],
 ) -> Option<Markup> {
-    let blocked = queues.iter().filter_map(|queue| Some((queue, queue.blocking_key?)));
-    let (queue, head) = blocked.max_by_key(|(_, head)| (head.has_failed, head.waiting))?;
-    let position = details
-        .positions
+    let blocked = share_partitions
         .iter()
-        .find(|it| *it.at.topic == queue.topic && it.at.partition == queue.partition)?;
+        .filter_map(|share_partition| Some((share_partition, share_partition.blocking_key?)));
+    let (share_partition, blocking_record) =
+        blocked.max_by_key(|(_, blocking_record)| (blocking_record.has_failed, blocking_record.waiting))?;
+    let position = details.positions.iter().find(|it| {
+        *it.partition.topic == share_partition.topic && it.partition.partition == share_partition.partition
+    })?;
     let source = PartitionSource {
         request,
-        topic: &queue.topic,
-        partition: queue.partition,
+        topic: &share_partition.topic,
+        partition: share_partition.partition,
         leader: position.leader,
         decoder: None,
     };
-    let [key, _] = source.previews(head.offset).await.ok()?;
+    let [key, _] = source.previews(blocking_record.offset).await.ok()?;
     Some(html! {
         p {
-            "The key " (key) " holds back " (count(head.waiting, "record")) " behind "
-            a href=(html::record_url(&queue.topic, queue.partition, head.offset)) { "offset " (head.offset) " of " (position.at) } "."
+            "The key " (key) " holds back " (count(blocking_record.waiting, "record")) " behind "
+            a href=(html::record_url(&share_partition.topic, share_partition.partition, blocking_record.offset)) { "offset " (blocking_record.offset) " of " (position.partition) } "."
         }
     })
 }

@@ -30,7 +30,7 @@ pub(super) struct InitialValues {
     /// The key or value of the original record, as JSON.
     pub json: Option<String>,
     id: Option<SchemaId>,
-    choice: SchemaSelection,
+    selection: SchemaSelection,
 }
 
 impl InitialValues {
@@ -45,41 +45,46 @@ impl InitialValues {
         let json =
             if part == KeyOrValue::Key { decoded.json } else { indented(&decoded.json, MAX_EDITED + 1) };
         let message = decoded.message.unwrap_or_default();
-        let choice =
+        let selection =
             SchemaSelection { message, is_in_header: data.in_header.is_some(), ..SchemaSelection::default() };
-        (json.len() <= MAX_EDITED).then_some(Self { json: Some(json), id: Some(data.id), choice })
+        (json.len() <= MAX_EDITED).then_some(Self { json: Some(json), id: Some(data.id), selection })
     }
 
     /// Preselects the subject and version of the original record's schema or, for a new record, the topic's
     /// default subject if it exists.
-    pub(super) async fn complete(&mut self, request: &Request, registry: &Registry<'_>, part: KeyOrValue) {
-        let usual = part.subject(request.text("topic"));
+    pub(super) async fn preselect_schema(
+        &mut self,
+        request: &Request,
+        registry: &Registry<'_>,
+        part: KeyOrValue,
+    ) {
+        let default_subject = part.subject(request.text("topic"));
         if let Some(id) = self.id {
-            match registry.find_version(id, &usual).await {
+            match registry.find_version(id, &default_subject).await {
                 Ok(found) => {
-                    self.choice.subject = found.subject;
-                    self.choice.version = found.version.to_string();
+                    self.selection.subject = found.subject;
+                    self.selection.version = found.version.to_string();
                 }
                 Err(_) => *self = Self::default(),
             }
         } else if !request.is_post
             && request.param("copy").is_none()
-            && let Ok(subject) = registry.authorize_subject(&usual).await
+            && let Ok(subject) = registry.authorize_subject(&default_subject).await
             && registry.versions(&subject).await.is_ok()
         {
-            self.choice.subject = usual;
+            self.selection.subject = default_subject;
         }
     }
 
     pub(super) fn has_subject(&self) -> bool {
-        !self.choice.subject.is_empty()
+        !self.selection.subject.is_empty()
     }
 
     /// Returns the inputs for the schema.
     pub(super) fn inputs(&self, request: &Request, part: KeyOrValue) -> Markup {
-        let sent = SchemaSelection::sent(request, part);
+        let sent = SchemaSelection::from_request(request, part);
         let SchemaSelection { subject, version, message, is_in_header } =
-            sent.as_ref().unwrap_or(&self.choice);
+            sent.as_ref().unwrap_or(&self.selection);
         let input = |label: &str, end: &str, value: &str, hint: &str| {
             html! { label.field {
                 span { (label) }
@@ -114,7 +119,7 @@ impl InitialValues {
         record: &mut Record,
     ) -> Result<()> {
         let typed = if part == KeyOrValue::Key { &mut record.key } else { &mut record.value };
-        let choice = SchemaSelection::sent(request, part).unwrap_or_default();
+        let selection = SchemaSelection::from_request(request, part).unwrap_or_default();
         if request.param(part.name()).is_none() {
             return Ok(());
         }
@@ -122,23 +127,23 @@ impl InitialValues {
         // does not know.
         if self.json.is_some()
             && typed.as_deref() == self.json.as_deref().map(str::as_bytes)
-            && choice == self.choice
+            && selection == self.selection
         {
             *typed = original;
             return Ok(());
         }
         // A schema id in a header takes precedence over one in the prefix, so the original record's header
         // must be removed.
-        if self.json.is_some() || !choice.subject.is_empty() {
+        if self.json.is_some() || !selection.subject.is_empty() {
             record.headers.retain(|(name, _)| name != part.header());
         }
-        let (Some(bytes), false) = (typed, choice.subject.is_empty()) else { return Ok(()) };
+        let (Some(bytes), false) = (typed, selection.subject.is_empty()) else { return Ok(()) };
         let (id, payload) =
-            choice.encode(registry, &String::from_utf8_lossy(bytes)).await.map_err(|error| PageError {
+            selection.encode(registry, &String::from_utf8_lossy(bytes)).await.map_err(|error| PageError {
                 text: format!("The {} cannot be written. {}", part.name(), error.text),
                 ..error
             })?;
-        if choice.is_in_header {
+        if selection.is_in_header {
             record.headers.push((part.header().into(), Some(id)));
             *bytes = payload;
         } else {
@@ -154,7 +159,7 @@ fn name(part: KeyOrValue, end: &str) -> String {
 
 impl SchemaSelection {
     /// Returns `None` if the request has no such inputs.
-    fn sent(request: &Request, part: KeyOrValue) -> Option<Self> {
+    fn from_request(request: &Request, part: KeyOrValue) -> Option<Self> {
         let text = |end| Some(format!("{:.MAX_INPUT$}", request.param(&name(part, end))?));
         Some(Self {
             subject: text("subject")?,

@@ -29,7 +29,7 @@ struct Form {
 }
 
 impl Form {
-    fn sent(request: &Request) -> Result<Self> {
+    fn from_request(request: &Request) -> Result<Self> {
         let others = ["subject", "format", "references"].map(|name| request.text(name).len());
         // Browsers send each line break as CRLF.
         let text = request.text("schema").replace("\r\n", "\n");
@@ -113,10 +113,10 @@ async fn latest(registry: &Registry<'_>, subject: &Subject) -> Result<Option<Ver
 /// available in a read-only console.
 pub(crate) async fn try_out(request: &Request) -> Result<Reply> {
     let registry = Registry::required(request)?;
-    let mut form = Form::sent(request)?;
+    let mut form = Form::from_request(request)?;
     let mut outcome = Ok(html! {});
     if request.is_post {
-        outcome = result(request, &registry, &form).await;
+        outcome = check_compatibility(request, &registry, &form).await;
     } else if !form.subject.is_empty()
         && let Some(latest) = latest(&registry, &registry.authorize_subject(&form.subject).await?).await?
     {
@@ -143,7 +143,7 @@ pub(crate) async fn try_out(request: &Request) -> Result<Reply> {
 }
 
 /// Runs the compatibility check, and renders its result with the diff against the latest version.
-async fn result(request: &Request, registry: &Registry<'_>, form: &Form) -> Result<Markup> {
+async fn check_compatibility(request: &Request, registry: &Registry<'_>, form: &Form) -> Result<Markup> {
     let subject = registry.authorize_subject(&form.subject).await?;
     let draft = form.draft()?;
     let latest = latest(registry, &subject).await?;
@@ -178,7 +178,7 @@ async fn result(request: &Request, registry: &Registry<'_>, form: &Form) -> Resu
 
 pub(crate) async fn register(request: &Request) -> Result<Reply> {
     let registry = Registry::required(request)?;
-    let form = Form::sent(request)?;
+    let form = Form::from_request(request)?;
     let subject = registry.authorize_subject(&form.subject).await?;
     let name = &subject.name;
     let draft = form.draft();
@@ -197,9 +197,9 @@ pub(crate) async fn register(request: &Request) -> Result<Reply> {
         next: Some(subject_url(name, None)),
         ..Change::default()
     };
-    let make = async {
+    let apply = async {
         let id = registry.register(&subject, &draft?).await?;
         Ok(format!("Registered the schema with the id {id} in the subject {name}."))
     };
-    change.show_or_apply_with_message(request, make).await
+    change.show_or_apply_with_message(request, apply).await
 }

@@ -50,20 +50,20 @@ pub(super) fn difference(old: &SchemaDefinition, new: &SchemaDefinition) -> Mark
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let registry = Registry::required(request)?;
     let subject = registry.authorize_subject(request.text("subject")).await?;
-    let shown = registry.version(&subject, request.number("version")?).await?;
+    let shown_version = registry.version(&subject, request.number("version")?).await?;
     let numbers = match registry.versions(&subject).await {
         // A record may link to a subject that is soft-deleted.
         Err(error) if error.status == StatusCode::NOT_FOUND => Vec::new(),
         numbers => numbers?,
     };
-    let before = numbers.iter().rfind(|number| **number < shown.at.version).copied();
+    let before = numbers.iter().rfind(|number| **number < shown_version.at.version).copied();
     let base = match request.number("base")?.or(before) {
         Some(number) => Some(registry.version(&subject, Some(number)).await?),
         None => None,
     };
     let level = registry.level(&subject).await.unwrap_or_else(|_| html::UNKNOWN.into());
     let name = &subject.name;
-    let Version { at, schema } = &shown;
+    let Version { at, schema } = &shown_version;
     let format = FORMATS.iter().find(|it| it.0 == schema.format()).map_or(schema.format(), |it| it.1);
     let change = html::url("/schemas/try", &[("subject", name)]);
     let body = html! {
@@ -78,7 +78,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
             h2 { "Changes from version " (base.at.version) " to version " (at.version) }
             (difference(&base.schema, schema))
         }
-        (version(&shown))
+        (version(&shown_version))
     };
     Reply::page(format!("Subject {name}"), body)
 }

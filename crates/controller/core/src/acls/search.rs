@@ -46,28 +46,28 @@ pub(super) fn find(
     }
     // The combinations of the three fields that the filters specify, of which there are at most eight.
     let shapes: BTreeSet<[bool; 3]> = by_texts.keys().map(|texts| texts.map(|text| text.is_some())).collect();
-    let mut found = MatchedAcls { ids: Vec::new(), by_filter: vec![Vec::new(); filters.len()] };
-    let mut left = MAX_STEPS + STEPS_PER_ACL * acls.len();
+    let mut matched = MatchedAcls { ids: Vec::new(), by_filter: vec![Vec::new(); filters.len()] };
+    let mut steps_left = MAX_STEPS + STEPS_PER_ACL * acls.len();
     for (id, acl) in acls {
         let texts = [acl.resource_name.as_str(), acl.principal.as_str(), acl.host.as_str()];
         let keys = shapes.iter().map(|shape| [0_usize, 1, 2].map(|at| shape[at].then_some(texts[at])));
         for at in keys.filter_map(|key| by_texts.get(&key)).flatten().copied() {
-            left = left.checked_sub(1).ok_or_else(too_costly)?;
+            steps_left = steps_left.checked_sub(1).ok_or_else(too_costly)?;
             if !filters[at].accepts(acl) {
                 continue;
             }
-            if found.ids.last() == Some(id) {
+            if matched.ids.last() == Some(id) {
                 let bytes: usize = texts.iter().map(|text| text.len()).sum();
-                left = left.checked_sub(STEPS_PER_REPEAT + bytes).ok_or_else(too_costly)?;
-            } else if found.ids.len() == MAX_RECORDS {
+                steps_left = steps_left.checked_sub(STEPS_PER_REPEAT + bytes).ok_or_else(too_costly)?;
+            } else if matched.ids.len() == MAX_RECORDS {
                 return Err(too_many());
             } else {
-                found.ids.push(*id);
+                matched.ids.push(*id);
             }
-            found.by_filter[at].push(matching(acl));
+            matched.by_filter[at].push(matching(acl));
         }
     }
-    Ok(found)
+    Ok(matched)
 }
 
 fn too_costly() -> ApiError {
@@ -116,7 +116,7 @@ mod tests {
         wire: &[DeleteAclsFilter],
     ) -> Result<usize, ErrorCode> {
         let filters: Vec<_> = wire.iter().map(AclFilter::from).collect();
-        find(acls, &filters).map(|found| found.ids.len()).map_err(|error| error.code)
+        find(acls, &filters).map(|matched| matched.ids.len()).map_err(|error| error.code)
     }
 
     #[test]
@@ -131,9 +131,9 @@ mod tests {
             }
         }
         let filters: Vec<_> = wire.iter().map(AclFilter::from).collect();
-        let found = find(&acls, &filters).expect("few steps");
-        assert!(found.ids.iter().eq(acls.keys()));
-        for (filter, listed) in filters.iter().zip(found.by_filter) {
+        let matched = find(&acls, &filters).expect("few steps");
+        assert!(matched.ids.iter().eq(acls.keys()));
+        for (filter, listed) in filters.iter().zip(matched.by_filter) {
             let expected: Vec<_> = acls.values().filter(|acl| filter.accepts(acl)).map(matching).collect();
             assert_eq!(listed, expected, "{filter:?}");
         }

@@ -44,15 +44,15 @@ enum Reason {
 /// The part of a command that the audit log needs. Building it does not allocate, so heartbeats stay cheap.
 pub(crate) struct AuditCause {
     reason: Reason,
-    asker: Option<Arc<RequestSender>>,
+    sender: Option<Arc<RequestSender>>,
 }
 
 impl AuditCause {
     /// Returns the cause of a command. `image` is the metadata before the decision.
     pub(crate) fn of(image: &Image, command: &Command) -> Self {
         let reason = match command {
-            Command::WithSender(asker, command) => {
-                return Self { asker: Some(Arc::clone(asker)), ..Self::of(image, command) };
+            Command::WithSender(sender, command) => {
+                return Self { sender: Some(Arc::clone(sender)), ..Self::of(image, command) };
             }
             Command::Metered(_, command) => return Self::of(image, command),
             Command::Activate if image.features.is_empty() => Reason::Rule("the cluster is new"),
@@ -95,11 +95,11 @@ impl AuditCause {
             Command::RenewToken(..) => Reason::Request("RenewDelegationToken"),
             Command::ExpireToken(..) => Reason::Request("ExpireDelegationToken"),
         };
-        Self { reason, asker: None }
+        Self { reason, sender: None }
     }
 
     pub(super) fn sender(&self) -> Option<&RequestSender> {
-        self.asker.as_deref()
+        self.sender.as_deref()
     }
 
     /// True if the command is a leader's AlterPartition request, which confirms that the new ISR members are
@@ -132,7 +132,7 @@ impl AuditCause {
     /// Returns the requester's name. Requests from the controller's own process have no principal.
     pub(super) fn principal(&self, state: &State) -> String {
         match (self.sender(), self.reason) {
-            (Some(asker), _) => Escaped(asker.principal.as_str()).to_string(),
+            (Some(sender), _) => Escaped(sender.principal.as_str()).to_string(),
             (None, Reason::Rule(_) | Reason::BrokerObserved(..)) => "the controller".to_owned(),
             (None, Reason::Broker(id, _) | Reason::PlainHeartbeat(id) | Reason::AlterPartition(id)) => {
                 format!("node {id}")

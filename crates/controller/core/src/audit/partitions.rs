@@ -62,7 +62,7 @@ pub(super) fn describe_changed(
         let topic = QuotedIfNeeded(topic);
         if old.is_reassignment_canceled() && new.replicas.len() < old.replicas.len() {
             // The cancellation was logged when it was requested.
-        } else if let Some(event) = reassignment(old, new) {
+        } else if let Some(event) = reassignment_event(old, new) {
             // A cancellation is shown as starting from the reassignment's target, and the other events as
             // starting from the original replicas.
             let from = match event {
@@ -81,7 +81,7 @@ pub(super) fn describe_changed(
         }
         let from = old.leader;
         let to = new.leader;
-        match election(cause, old, new) {
+        match election_event(cause, old, new) {
             None => {}
             Some(event) if !new.has_leader() => {
                 changes.add(event, format_args!("{topic}-{index} (last leader {from})"));
@@ -104,15 +104,15 @@ fn dir_moves(old: &Partition, new: &Partition) -> impl Iterator<Item = (NodeId, 
 }
 
 /// Returns the event for a change of the leader, or `None` if the leader is the same.
-fn election(cause: &AuditCause, old: &Partition, new: &Partition) -> Option<Event> {
+fn election_event(cause: &AuditCause, old: &Partition, new: &Partition) -> Option<Event> {
     if old.leader == new.leader {
         return None;
     }
     // The last step of a reassignment can elect a replica that the same request adds to the ISR.
-    let is_best = old.is_in_sync(new.leader) || old.elr.contains(&new.leader) || cause.is_from_leader();
+    let is_clean = old.is_in_sync(new.leader) || old.elr.contains(&new.leader) || cause.is_from_leader();
     Some(if !new.has_leader() {
         Event::Offline
-    } else if !is_best && old.replicas != [new.leader] {
+    } else if !is_clean && old.replicas != [new.leader] {
         Event::UncleanElection
     } else if old.has_leader() {
         Event::Election
@@ -133,7 +133,7 @@ fn isr_event(old: &Partition, new: &Partition) -> Option<Event> {
 }
 
 /// Returns the event if the change starts, cancels or completes a reassignment.
-fn reassignment(old: &Partition, new: &Partition) -> Option<Event> {
+fn reassignment_event(old: &Partition, new: &Partition) -> Option<Event> {
     let is_same = old.replicas == new.replicas
         && old.adding_replicas == new.adding_replicas
         && old.removing_replicas == new.removing_replicas;

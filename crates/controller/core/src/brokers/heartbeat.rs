@@ -30,8 +30,8 @@ impl DecisionBuilder<'_, '_> {
         // A longer gap between heartbeats suggests that the broker was paused, in which case reports that it
         // is unreachable are out of date.
         let recently = self.ctx.now.plus(-self.state.settings.broker_session_timeout_ms * 2 / 3);
-        let is_steady = self.soft.heartbeat_after(id, broker.epoch, recently);
-        self.soft.heartbeat_received(
+        let is_steady = self.soft.has_heartbeat_after(id, broker.epoch, recently);
+        self.soft.record_heartbeat(
             id,
             broker.epoch,
             request.current_metadata_offset,
@@ -64,7 +64,7 @@ impl DecisionBuilder<'_, '_> {
             BrokerTransition::Unfenced | BrokerTransition::ShuttingDown => false,
             BrokerTransition::Same => broker.fenced,
         };
-        self.dirs_failed(&broker, &request.offline_log_dirs, response.is_fenced);
+        self.on_dirs_failed(&broker, &request.offline_log_dirs, response.is_fenced);
         if let Some(cordoned) = &request.cordoned_log_dirs
             && self.state.level() >= levels::CORDONED_DIRS
             && dirs_differ(broker.cordoned_log_dirs.as_deref(), cordoned)
@@ -132,12 +132,12 @@ impl DecisionBuilder<'_, '_> {
     /// Elects a broker that has become available again as the leader of leaderless partitions, where the
     /// rules allow it.
     fn elect_after_return(&mut self, id: NodeId, offline: &[uuid::Uuid]) {
-        let within = |partition: &ottla_metadata::Partition| {
+        let is_affected = |partition: &ottla_metadata::Partition| {
             !partition.has_leader() && partition.directory_of(id).is_some_and(|dir| !offline.contains(&dir))
         };
         self.change_partitions(&AffectedPartitions {
             unfenced_broker: Some(id),
-            ..AffectedPartitions::matching(&within)
+            ..AffectedPartitions::matching(&is_affected)
         });
     }
 
@@ -165,11 +165,11 @@ impl DecisionBuilder<'_, '_> {
 }
 
 /// True if the reported cordoned log directories differ from the recorded ones, ignoring their order.
-fn dirs_differ(known: Option<&[uuid::Uuid]>, reported: &[uuid::Uuid]) -> bool {
+fn dirs_differ(recorded: Option<&[uuid::Uuid]>, reported: &[uuid::Uuid]) -> bool {
     let sorted = |dirs: &[uuid::Uuid]| {
         let mut dirs = dirs.to_vec();
         dirs.sort_unstable();
         dirs
     };
-    known.is_none_or(|known| sorted(known) != sorted(reported))
+    recorded.is_none_or(|recorded| sorted(recorded) != sorted(reported))
 }

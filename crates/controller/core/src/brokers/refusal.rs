@@ -12,7 +12,7 @@ use crate::directories::is_reserved;
 /// was based on.
 #[must_use]
 pub fn registration_refusal(image: &Image, request: &BrokerRegistrationRequest, code: ErrorCode) -> String {
-    let known = match code {
+    let explanation = match code {
         ErrorCode::INCONSISTENT_CLUSTER_ID => {
             Some(format!("its log dirs are formatted for cluster {}", request.cluster_id.as_str()))
         }
@@ -25,7 +25,7 @@ pub fn registration_refusal(image: &Image, request: &BrokerRegistrationRequest, 
         _ => None,
     };
     let id = request.broker_id.0;
-    match known {
+    match explanation {
         Some(why) => format!("Broker {id} was not registered: {why} ({code})"),
         None => format!("Broker {id} was not registered: {code}"),
     }

@@ -79,9 +79,10 @@ impl DecisionBuilder<'_, '_> {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
         let existing = self.image().broker(id).cloned();
-        let same = existing.as_ref().filter(|old| old.incarnation_id == request.incarnation_id).cloned();
+        let same_process =
+            existing.as_ref().filter(|old| old.incarnation_id == request.incarnation_id).cloned();
         if let Some(old) = &existing
-            && same.is_none()
+            && same_process.is_none()
             && self.keeps_its_id(old, request)
         {
             return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
@@ -94,17 +95,17 @@ impl DecisionBuilder<'_, '_> {
         }
         self.check_dirs(request)?;
         check_features(self.image(), request).map_err(|error| error.code)?;
-        if same.is_none() {
+        if same_process.is_none() {
             let previous = existing.as_ref().map(|old| old.epoch);
             self.remove_old_process(request, previous == Some(request.previous_broker_epoch));
         }
-        let epoch = match &same {
+        let epoch = match &same_process {
             Some(old) => old.epoch,
             None => self.next_record_offset(),
         };
-        let record = self.registration(request, epoch, same.as_deref());
+        let record = self.registration(request, epoch, same_process.as_deref());
         self.add(record);
-        self.soft.registered(id, epoch, self.ctx.now, self.state);
+        self.soft.start_session(id, epoch, self.ctx.now, self.state);
         Ok(epoch)
     }
 
@@ -158,7 +159,7 @@ impl DecisionBuilder<'_, '_> {
         let unclean = |partition: &Partition| {
             elr_enabled && (!clean || partition.directory_of(id).is_some_and(is_gone))
         };
-        let within = |partition: &Partition| {
+        let is_affected = |partition: &Partition| {
             partition.is_in_sync(id)
                 || partition.leader == id
                 || (partition.elr.contains(&id) && unclean(partition))
@@ -166,7 +167,7 @@ impl DecisionBuilder<'_, '_> {
         self.change_partitions(&AffectedPartitions {
             removed_broker: Some(id),
             unclean: &unclean,
-            ..AffectedPartitions::matching(&within)
+            ..AffectedPartitions::matching(&is_affected)
         });
     }
 
@@ -176,7 +177,7 @@ impl DecisionBuilder<'_, '_> {
         &self,
         request: &BrokerRegistrationRequest,
         epoch: i64,
-        same: Option<&BrokerRegistration>,
+        same_process: Option<&BrokerRegistration>,
     ) -> RegisterBrokerRecord {
         let end_points = request.listeners.iter().map(|at| BrokerEndpoint {
             name: at.name.clone(),
@@ -200,10 +201,10 @@ impl DecisionBuilder<'_, '_> {
             features: features.collect(),
             rack: request.rack.clone(),
             // A retry by the same process keeps the registered state. A new process begins fenced.
-            fenced: same.is_none_or(|old| old.fenced),
-            in_controlled_shutdown: same.is_some_and(|old| old.in_controlled_shutdown),
+            fenced: same_process.is_none_or(|old| old.fenced),
+            in_controlled_shutdown: same_process.is_some_and(|old| old.in_controlled_shutdown),
             log_dirs: if dirs { request.log_dirs.clone() } else { Vec::new() },
-            cordoned_log_dirs: same.and_then(|old| old.cordoned_log_dirs.clone()),
+            cordoned_log_dirs: same_process.and_then(|old| old.cordoned_log_dirs.clone()),
             ..Default::default()
         }
     }

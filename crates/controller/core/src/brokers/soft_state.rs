@@ -47,7 +47,7 @@ pub struct SoftState {
     /// The brokers' reports about their logs of leaderless partitions.
     pub(crate) recovery: Recovery,
     /// The brokers' reports about which other brokers they cannot reach.
-    pub(crate) reach: Reachability,
+    pub(crate) reachability: Reachability,
     /// Each client's usage of its quota for creating and deleting partitions (KIP-599).
     pub(crate) mutations: MutationQuotas,
     /// Ids of delegation tokens, by the index key of their HMAC. Built at the first lookup.
@@ -64,7 +64,7 @@ impl SoftState {
             sessions: BTreeMap::new(),
             timers: TimerQueue::default(),
             recovery: Recovery::new(&state.image),
-            reach: Reachability::default(),
+            reachability: Reachability::default(),
             mutations: MutationQuotas::default(),
             tokens: None,
             audit: Vec::new(),
@@ -83,7 +83,7 @@ impl SoftState {
     }
 
     /// Returns the commands that are due. Sessions of fenced brokers have no effect when they time out.
-    pub(crate) fn due(&mut self, state: &State, now: Millis) -> Vec<Command> {
+    pub(crate) fn take_due_commands(&mut self, state: &State, now: Millis) -> Vec<Command> {
         let mut commands = Vec::new();
         if !std::mem::replace(&mut self.activated, true) {
             commands.push(Command::Activate);
@@ -114,13 +114,13 @@ impl SoftState {
     }
 
     /// True if the broker sent a heartbeat with this epoch after `since`.
-    pub(crate) fn heartbeat_after(&self, id: NodeId, epoch: i64, since: Millis) -> bool {
+    pub(crate) fn has_heartbeat_after(&self, id: NodeId, epoch: i64, since: Millis) -> bool {
         let session = self.sessions.get(&id).filter(|session| session.epoch == epoch);
         session.and_then(|session| session.heartbeat).is_some_and(|at| at > since)
     }
 
     /// Starts the session of a broker that registered.
-    pub(crate) fn registered(&mut self, id: NodeId, epoch: i64, now: Millis, state: &State) {
+    pub(crate) fn start_session(&mut self, id: NodeId, epoch: i64, now: Millis, state: &State) {
         let session = Session { epoch, heartbeat: None, metadata_offset: -1, shutdown_offset: None };
         match self.sessions.get_mut(&id) {
             // A retry of the same registration keeps the session's state.
@@ -134,7 +134,7 @@ impl SoftState {
     }
 
     /// Renews a session on a heartbeat.
-    pub(crate) fn heartbeat_received(
+    pub(crate) fn record_heartbeat(
         &mut self,
         id: NodeId,
         epoch: i64,
@@ -186,7 +186,7 @@ impl SoftState {
     pub(crate) fn forget(&mut self, id: NodeId) {
         self.timers.cancel(&Timer::SessionTimeout(id));
         self.sessions.remove(&id);
-        self.reach.forget(id);
+        self.reachability.forget(id);
         self.recovery.forget(id);
     }
 }

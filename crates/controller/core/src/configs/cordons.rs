@@ -13,13 +13,13 @@ use crate::{State, directories::CORDONED_DIRS, releases::levels};
 pub(super) fn check_level(
     state: &State,
     resource: &ConfigResource,
-    setting: &ConfigChange,
+    change: &ConfigChange,
 ) -> Result<(), ApiError> {
-    let is_cordon = resource.kind == ResourceType::BROKER && *setting.name == *CORDONED_DIRS;
+    let is_cordon = resource.kind == ResourceType::BROKER && *change.name == *CORDONED_DIRS;
     if !is_cordon || state.level() >= levels::CORDONED_DIRS {
         return Ok(());
     }
-    if setting.value.is_none() && state.image.configs.get(resource).contains_key(CORDONED_DIRS) {
+    if change.value.is_none() && state.image.configs.get(resource).contains_key(CORDONED_DIRS) {
         return Ok(());
     }
     Err(invalid_config(
@@ -37,9 +37,9 @@ pub fn check_direct_change<'a>(
     resource: &ConfigResource,
     mut values: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(), ApiError> {
-    let Some((_, wanted)) = values.find(|(name, _)| *name == CORDONED_DIRS) else { return Ok(()) };
+    let Some((_, requested)) = values.find(|(name, _)| *name == CORDONED_DIRS) else { return Ok(()) };
     let before = image.configs.get(resource).get(CORDONED_DIRS).map_or("", |dirs| dirs);
-    if resource.kind != ResourceType::BROKER || paths(wanted).is_subset(&paths(before)) {
+    if resource.kind != ResourceType::BROKER || paths(requested).is_subset(&paths(before)) {
         return Ok(());
     }
     Err(invalid_config(

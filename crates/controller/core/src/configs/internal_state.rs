@@ -54,8 +54,8 @@ pub fn delete_state_request(prefix: &str) -> IncrementalAlterConfigsRequest {
 }
 
 /// True if this resource of a request writes internal state, for which the sender needs `ClusterAction`.
-pub fn writes_state(wanted: &AlterConfigsResource) -> bool {
-    wanted.configs.iter().any(|config| config.unknown_tagged_fields.contains_key(&EXPECTED_TAG))
+pub fn writes_state(resource: &AlterConfigsResource) -> bool {
+    resource.configs.iter().any(|config| config.unknown_tagged_fields.contains_key(&EXPECTED_TAG))
 }
 
 /// Compares the expected values and returns the records, for a resource for which [`writes_state`] is true.

@@ -12,12 +12,12 @@ use crate::State;
 pub(super) fn check_policy(
     state: &State,
     resource: &ConfigResource,
-    setting: &ConfigChange,
+    change: &ConfigChange,
 ) -> Result<(), ApiError> {
     let topic = SchemaRegistryConfig::TOPIC;
-    let ends_compaction = *setting.name == *"cleanup.policy"
-        && setting.needs_record
-        && setting.value.as_deref().map(str::trim) != Some("compact")
+    let ends_compaction = *change.name == *"cleanup.policy"
+        && change.needs_record
+        && change.value.as_deref().map(str::trim) != Some("compact")
         && *resource == ConfigResource::topic(topic);
     if ends_compaction && schema_ids::is_used(state.image.configs.broker_default()) {
         return Err(invalid_config(format!(

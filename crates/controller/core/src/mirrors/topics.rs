@@ -45,29 +45,29 @@ fn next_epoch(topic: &Topic) -> LeaderEpoch {
 }
 
 impl DecisionBuilder<'_, '_> {
-    /// Brings a mirror topic to the state in `wanted`: creates it, begins mirroring into it, or updates it.
+    /// Brings a mirror topic to the state in `spec`: creates it, begins mirroring into it, or updates it.
     /// New partitions get a leader epoch far above the source's.
-    pub(super) fn copy_topic(&mut self, mirror: &str, wanted: &MirrorTopicSpec) -> MirrorResult {
-        let epoch = epoch_above_source(wanted.source_epoch)?;
+    pub(super) fn sync_mirror_topic(&mut self, mirror: &str, spec: &MirrorTopicSpec) -> MirrorResult {
+        let epoch = epoch_above_source(spec.source_epoch)?;
         let id: TopicId =
-            wanted.source_id.parse().map_err(|_| refusal("the topic id is malformed".to_owned()))?;
-        let known = MirroredTopic::find(self.image(), mirror, &wanted.name);
-        match (&known, wanted.replicas) {
-            (None, Some(replicas)) if !is_protected_topic(&wanted.name) => {
-                self.create_mirror_topic(mirror, wanted, replicas)?
+            spec.source_id.parse().map_err(|_| refusal("the topic id is malformed".to_owned()))?;
+        let existing = MirroredTopic::find(self.image(), mirror, &spec.name);
+        match (&existing, spec.replicas) {
+            (None, Some(replicas)) if !is_protected_topic(&spec.name) => {
+                self.create_mirror_topic(mirror, spec, replicas)?
             }
-            (Some(copy), _) if copy.state == MirrorState::Starting => {
-                return self.begin_mirroring(copy, wanted, epoch);
+            (Some(mirrored), _) if mirrored.state == MirrorState::Starting => {
+                return self.begin_mirroring(mirrored, spec, epoch);
             }
-            (Some(copy), _)
-                if copy.state == MirrorState::Mirroring && !copy.is_different_source_topic(id) =>
+            (Some(mirrored), _)
+                if mirrored.state == MirrorState::Mirroring && !mirrored.is_different_source_topic(id) =>
             {
-                self.update_mirror_topic(&copy.topic, wanted)?;
+                self.update_mirror_topic(&mirrored.topic, spec)?;
             }
             _ => {
                 return Err(refusal(format!(
                     "the mirror {mirror} does not copy {}",
-                    truncate_name(&wanted.name)
+                    truncate_name(&spec.name)
                 )));
             }
         }
@@ -82,14 +82,14 @@ impl DecisionBuilder<'_, '_> {
     /// Moves a topic from `Starting` to `Mirroring`, and raises its leader epochs to at least `epoch`.
     fn begin_mirroring(
         &mut self,
-        copy: &MirroredTopic,
-        wanted: &MirrorTopicSpec,
+        mirrored: &MirroredTopic,
+        spec: &MirrorTopicSpec,
         epoch: LeaderEpoch,
     ) -> MirrorResult {
-        let topic = &copy.topic;
+        let topic = &mirrored.topic;
         // The leaders must have sealed their logs since the latest start of mirroring. A report from an
         // earlier start does not count.
-        if wanted.sealed_epoch < copy.start_epoch {
+        if spec.sealed_epoch < mirrored.start_epoch {
             return Err(refusal(format!("{} may still have an open transaction", topic.name)));
         }
         let configs = self.image().topic_config(&topic.name).clone();
@@ -98,43 +98,49 @@ impl DecisionBuilder<'_, '_> {
         // The timestamp is reset, because the last local transactions may have committed consumer offsets,
         // which the source's offsets must replace.
         let since = self.ctx.wall.0;
-        let source_id = Some(wanted.source_id.clone());
+        let source_id = Some(spec.source_id.clone());
         let state = MirrorState::Mirroring;
-        self.change_copy(&topic.name, |old| TopicMirror { state, since, source_id, own_epoch: None, ..old })?;
+        self.change_topic_mirror(&topic.name, |old| TopicMirror {
+            state,
+            since,
+            source_id,
+            own_epoch: None,
+            ..old
+        })?;
         self.raise_all_epochs(topic, epoch.max(next_epoch(topic)));
         Ok(())
     }
 
-    fn create_mirror_topic(&mut self, mirror: &str, wanted: &MirrorTopicSpec, replicas: i16) -> MirrorResult {
-        self.check_all_know_mirrors()?;
-        let configs = wanted.configs.iter().map(|(key, value)| {
+    fn create_mirror_topic(&mut self, mirror: &str, spec: &MirrorTopicSpec, replicas: i16) -> MirrorResult {
+        self.check_all_support_mirrors()?;
+        let configs = spec.configs.iter().map(|(key, value)| {
             CreatableTopicConfig::default().with_name(wire(key)).with_value(value.as_deref().map(wire))
         });
         let topic = CreatableTopic::default()
-            .with_name(wire(&wanted.name).into())
-            .with_num_partitions(wanted.partitions)
+            .with_name(wire(&spec.name).into())
+            .with_num_partitions(spec.partitions)
             .with_replication_factor(replicas)
             .with_configs(configs.collect());
         let response = self.create_topics(&CreateTopicsRequest::default().with_topics(vec![topic]));
         response.topics.iter().try_for_each(|it| outcome(it.error_code, it.error_message.as_deref()))?;
-        let copy = TopicMirror {
+        let mirrored = TopicMirror {
             since: self.ctx.wall.0,
-            source_id: Some(wanted.source_id.clone()),
+            source_id: Some(spec.source_id.clone()),
             ..TopicMirror::new(mirror, MirrorState::Mirroring)
         };
-        self.store_copy(&wanted.name, &copy)
+        self.store_topic_mirror(&spec.name, &mirrored)
     }
 
     /// Applies the source's config changes and partition count, and stores the progress of mirroring.
-    fn update_mirror_topic(&mut self, topic: &Topic, wanted: &MirrorTopicSpec) -> MirrorResult {
-        self.records.extend(configs::alter_topic(self.state, &topic.name, &wanted.configs)?);
-        let reached = wanted.complete_at.as_deref().filter(|it| it.len() <= topic.partitions.len());
+    fn update_mirror_topic(&mut self, topic: &Topic, spec: &MirrorTopicSpec) -> MirrorResult {
+        self.records.extend(configs::alter_topic(self.state, &topic.name, &spec.configs)?);
+        let reached = spec.complete_at.as_deref().filter(|it| it.len() <= topic.partitions.len());
         let values = stored::complete_values(reached.unwrap_or_default(), self.ctx.wall);
         for (chunk, value) in values.iter().enumerate() {
             let write = COMPLETE.at(chunk).write(self.image().topic_config(&topic.name), Some(value))?;
             self.write_topic(&topic.name, [write])?;
         }
-        let count = wanted.partitions.min(topic.partition_count() + MAX_PARTITIONS_PER_REQUEST as i32);
+        let count = spec.partitions.min(topic.partition_count() + MAX_PARTITIONS_PER_REQUEST as i32);
         if count > topic.partition_count() {
             let grown = CreatePartitionsTopic::default().with_name(wire(&topic.name).into());
             let records = self.grow(&grown.with_count(count).with_assignments(None))?;
@@ -145,7 +151,7 @@ impl DecisionBuilder<'_, '_> {
 
     /// Makes existing writable topics read-only, in the state `Starting`, as in a failback.
     pub(super) fn start_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
-        self.check_all_know_mirrors()?;
+        self.check_all_support_mirrors()?;
         for name in BTreeSet::from_iter(names) {
             let topic = self.image().topic(name).filter(|topic| !is_protected_topic(&topic.name)).cloned();
             let topic =
@@ -160,21 +166,21 @@ impl DecisionBuilder<'_, '_> {
             // The last local transaction markers get this epoch, so it must stay below the epochs that the
             // source has written.
             let epoch = highest_epoch(&topic).saturating_add(1);
-            let copy = TopicMirror {
+            let mirrored = TopicMirror {
                 since: self.ctx.wall.0,
                 start_epoch: Some(epoch),
                 own_epoch: old.as_ref().and_then(|it| it.own_epoch),
                 source_id: old.and_then(|it| it.source_id),
                 ..TopicMirror::new(mirror, MirrorState::Starting)
             };
-            self.store_copy(name, &copy)?;
+            self.store_topic_mirror(name, &mirrored)?;
             self.raise_all_epochs(&topic, epoch);
         }
         self.set_stopped(mirror, false)
     }
 
     /// Pauses or resumes the mirroring of these topics.
-    pub(super) fn set_copy_states(
+    pub(super) fn set_mirror_states(
         &mut self,
         mirror: &str,
         names: &[String],
@@ -182,7 +188,7 @@ impl DecisionBuilder<'_, '_> {
     ) -> MirrorResult {
         for name in BTreeSet::from_iter(names) {
             self.find_mirror_topic(mirror, name)?;
-            self.change_copy(name, |old| TopicMirror { state, ..old })?;
+            self.change_topic_mirror(name, |old| TopicMirror { state, ..old })?;
         }
         Ok(())
     }
@@ -190,23 +196,30 @@ impl DecisionBuilder<'_, '_> {
     /// Begins the cutover of these topics. If they were its last ones, the mirror stops too.
     pub(super) fn stop_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
         let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
-        let mut copies = MirroredTopic::all(self.image(), mirror);
-        copies.retain(|copy| copy.state.precedes_cutover());
+        let mut mirror_topics = MirroredTopic::all(self.image(), mirror);
+        mirror_topics.retain(|mirrored| mirrored.state.precedes_cutover());
         for MirroredTopic { topic, state, .. } in
-            copies.extract_if(.., |copy| names.contains(&*copy.topic.name))
+            mirror_topics.extract_if(.., |mirrored| names.contains(&*mirrored.topic.name))
         {
             if state == MirrorState::Starting {
                 // Nothing was mirrored yet, so any open transactions belong to this cluster and must not be
                 // aborted.
-                self.change_copy(&topic.name, |old| TopicMirror { state: MirrorState::Stopped, ..old })?;
+                self.change_topic_mirror(&topic.name, |old| TopicMirror {
+                    state: MirrorState::Stopped,
+                    ..old
+                })?;
                 continue;
             }
             let epoch = next_epoch(&topic);
             let state = MirrorState::Stopping;
-            self.change_copy(&topic.name, |old| TopicMirror { state, own_epoch: Some(epoch), ..old })?;
+            self.change_topic_mirror(&topic.name, |old| TopicMirror {
+                state,
+                own_epoch: Some(epoch),
+                ..old
+            })?;
             self.raise_all_epochs(&topic, epoch);
         }
-        if copies.is_empty() {
+        if mirror_topics.is_empty() {
             self.set_stopped(mirror, true)?;
         }
         Ok(())
@@ -214,21 +227,22 @@ impl DecisionBuilder<'_, '_> {
 
     /// Begins a planned cutover, and stores for each partition the offset up to which it must keep all
     /// records.
-    pub(super) fn stop_drained_copies(
+    pub(super) fn stop_drained_topics(
         &mut self,
         mirror: &str,
         topics: Vec<(String, Vec<Offset>)>,
     ) -> MirrorResult {
         let topics = BTreeMap::from_iter(topics);
         for (name, ends) in &topics {
-            let copy = MirroredTopic::find(self.image(), mirror, name);
-            let Some(copy) = copy.filter(|copy| ends.len() <= copy.topic.partitions.len()) else {
+            let mirrored = MirroredTopic::find(self.image(), mirror, name);
+            let Some(mirrored) = mirrored.filter(|mirrored| ends.len() <= mirrored.topic.partitions.len())
+            else {
                 return Err(refusal(format!(
                     "{} was deleted after it was drained. Run the command again",
                     truncate_name(name)
                 )));
             };
-            if copy.state.follows_source() {
+            if mirrored.state.follows_source() {
                 for (chunk, ends) in ends.chunks(PARTITIONS_PER_KEY).map(<[_]>::to_vec).enumerate() {
                     let write = DRAINED.at(chunk).write(self.image().topic_config(name), Some(&ends))?;
                     self.write_topic(name, [write])?;
@@ -245,7 +259,7 @@ impl DecisionBuilder<'_, '_> {
             if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, *own_epoch) {
                 let cutover = (*own_epoch, topic.partition_count(), old_ids);
                 self.write_topic(name, [CUTOVER.write(self.image().topic_config(name), Some(&cutover))?])?;
-                self.change_copy(name, |old| TopicMirror { state: MirrorState::Stopped, ..old })?;
+                self.change_topic_mirror(name, |old| TopicMirror { state: MirrorState::Stopped, ..old })?;
             }
         }
         Ok(())
@@ -261,7 +275,7 @@ impl DecisionBuilder<'_, '_> {
         if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, own_epoch) {
             self.write_topic(name, DRAINED.clear(self.image().topic_config(name))?)?;
             let state = MirrorState::Mirroring;
-            self.change_copy(name, |old| TopicMirror { state, own_epoch: None, ..old })?;
+            self.change_topic_mirror(name, |old| TopicMirror { state, own_epoch: None, ..old })?;
             self.raise_all_epochs(&topic, next_epoch(&topic));
             self.set_stopped(mirror, false)?;
         }
@@ -270,8 +284,10 @@ impl DecisionBuilder<'_, '_> {
 
     /// Returns the topic if the cutover that `own_epoch` identifies is still in progress.
     fn find_stopping(&self, mirror: &str, name: &str, own_epoch: LeaderEpoch) -> Option<MirroredTopic> {
-        let copy = MirroredTopic::find(self.image(), mirror, name);
-        copy.filter(|copy| copy.state == MirrorState::Stopping && copy.own_epoch == Some(own_epoch))
+        let mirrored = MirroredTopic::find(self.image(), mirror, name);
+        mirrored.filter(|mirrored| {
+            mirrored.state == MirrorState::Stopping && mirrored.own_epoch == Some(own_epoch)
+        })
     }
 
     /// Stores an operator's [`Consent`] for each partition, which lets failed partitions resume mirroring.
@@ -291,7 +307,7 @@ impl DecisionBuilder<'_, '_> {
 
     /// Raises each partition's leader epoch far above the given epoch of the source, unless it is higher
     /// already.
-    pub(super) fn raise_copy_epochs(
+    pub(super) fn raise_mirror_epochs(
         &mut self,
         mirror: &str,
         partitions: &[(String, i32, LeaderEpoch)],
@@ -309,8 +325,9 @@ impl DecisionBuilder<'_, '_> {
     }
 
     fn find_mirror_topic(&self, mirror: &str, name: &str) -> Result<MirroredTopic, ApiError> {
-        let copy = MirroredTopic::find(self.image(), mirror, name).filter(|copy| copy.state.follows_source());
-        copy.ok_or_else(|| refusal(format!("the mirror {mirror} does not copy {}", truncate_name(name))))
+        let mirrored = MirroredTopic::find(self.image(), mirror, name)
+            .filter(|mirrored| mirrored.state.follows_source());
+        mirrored.ok_or_else(|| refusal(format!("the mirror {mirror} does not copy {}", truncate_name(name))))
     }
 
     fn raise_all_epochs(&mut self, topic: &Topic, epoch: LeaderEpoch) {
@@ -326,13 +343,17 @@ impl DecisionBuilder<'_, '_> {
         self.add(partition_record(topic, index, &Partition { leader_epoch, partition_epoch, ..old.clone() }));
     }
 
-    fn change_copy(&mut self, topic: &str, change: impl FnOnce(TopicMirror) -> TopicMirror) -> MirrorResult {
+    fn change_topic_mirror(
+        &mut self,
+        topic: &str,
+        change: impl FnOnce(TopicMirror) -> TopicMirror,
+    ) -> MirrorResult {
         let old = TOPIC.get(self.image().topic_config(topic))?;
-        old.map_or(Ok(()), |old| self.store_copy(topic, &change(old)))
+        old.map_or(Ok(()), |old| self.store_topic_mirror(topic, &change(old)))
     }
 
-    fn store_copy(&mut self, topic: &str, copy: &TopicMirror) -> MirrorResult {
-        self.write_topic(topic, [TOPIC.write(self.image().topic_config(topic), Some(copy))?])
+    fn store_topic_mirror(&mut self, topic: &str, mirrored: &TopicMirror) -> MirrorResult {
+        self.write_topic(topic, [TOPIC.write(self.image().topic_config(topic), Some(mirrored))?])
     }
 
     fn write_topic(&mut self, topic: &str, writes: impl IntoIterator<Item = StateWrite>) -> MirrorResult {

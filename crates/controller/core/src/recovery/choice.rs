@@ -37,9 +37,9 @@ impl<'a> Candidates<'a> {
     pub(super) fn new(
         partition: &Partition,
         members: Vec<NodeId>,
-        presence: impl Fn(NodeId) -> ReplicaStatus<'a>,
+        status_of: impl Fn(NodeId) -> ReplicaStatus<'a>,
     ) -> Self {
-        let mut replicas: Vec<_> = partition.replicas.iter().map(|node| (*node, presence(*node))).collect();
+        let mut replicas: Vec<_> = partition.replicas.iter().map(|node| (*node, status_of(*node))).collect();
         replicas.sort_by_key(|(node, _)| Some(*node) != partition.last_known_leader());
         Self { members, replicas }
     }
@@ -109,14 +109,14 @@ impl<'a> Candidates<'a> {
     }
 
     fn reports(&self) -> impl Iterator<Item = Candidate<'a>> + Clone {
-        self.replicas.iter().filter_map(|(node, presence)| match presence {
+        self.replicas.iter().filter_map(|(node, status)| match status {
             ReplicaStatus::Reported(report) => Some((*node, *report)),
             ReplicaStatus::Absent | ReplicaStatus::CannotReport => None,
         })
     }
 
     fn nodes(&self, wanted: ReplicaStatus<'a>) -> impl Iterator<Item = NodeId> {
-        self.replicas.iter().filter(move |(_, presence)| *presence == wanted).map(|(node, _)| *node)
+        self.replicas.iter().filter(move |(_, status)| *status == wanted).map(|(node, _)| *node)
     }
 }
 

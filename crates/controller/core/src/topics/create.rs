@@ -275,13 +275,13 @@ fn configs(topic: &CreatableTopic, layers: &Layers) -> Result<Vec<Config>, ApiEr
         let message = format!("Null value not supported for topic configs: {}", nulls.join(","));
         return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
     }
-    let mut places: HashMap<&str, usize> = HashMap::with_capacity(topic.configs.len());
+    let mut positions: HashMap<&str, usize> = HashMap::with_capacity(topic.configs.len());
     for config in &topic.configs {
         let value = config.value.as_deref().unwrap_or_default().into();
-        match places.entry(config.name.as_str()) {
-            Entry::Occupied(place) => configs[*place.get()].1 = value,
-            Entry::Vacant(place) => {
-                place.insert(configs.len());
+        match positions.entry(config.name.as_str()) {
+            Entry::Occupied(position) => configs[*position.get()].1 = value,
+            Entry::Vacant(position) => {
+                position.insert(configs.len());
                 configs.push((config.name.as_str().into(), value));
             }
         }

@@ -29,19 +29,19 @@ impl DecisionBuilder<'_, '_> {
         let by_name =
             request.topic_names.iter().map(|name| DeleteTopicState::default().with_name(Some(name.clone())));
         let states: Vec<DeleteTopicState> = request.topics.iter().cloned().chain(by_name).collect();
-        let mut times: BTreeMap<TopicNameOrId, usize> = BTreeMap::new();
+        let mut counts: BTreeMap<TopicNameOrId, usize> = BTreeMap::new();
         for named in states.iter().filter_map(|state| named(state).ok()) {
-            *times.entry(named).or_default() += 1;
+            *counts.entry(named).or_default() += 1;
         }
-        let mut answered = std::collections::BTreeSet::new();
+        let mut seen = std::collections::BTreeSet::new();
         let mut response = DeleteTopicsResponse::default();
         for state in &states {
             let result = match named(state) {
                 Err(error) => failed(state.name.clone(), TopicId(state.topic_id), error),
                 // A topic named twice gets one error. If it is named both by id and by name, the entry by
                 // name carries the error.
-                Ok(named) if !answered.insert(named.clone()) || self.also_by_name(&named, &times) => continue,
-                Ok(named) => self.delete(&named, &times),
+                Ok(named) if !seen.insert(named.clone()) || self.also_by_name(&named, &counts) => continue,
+                Ok(named) => self.delete(&named, &counts),
             };
             response.responses.push(result);
         }
@@ -49,11 +49,11 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// True if `named` is an id, and the request also names the same topic by name.
-    fn also_by_name(&self, named: &TopicNameOrId, times: &BTreeMap<TopicNameOrId, usize>) -> bool {
+    fn also_by_name(&self, named: &TopicNameOrId, counts: &BTreeMap<TopicNameOrId, usize>) -> bool {
         let TopicNameOrId::Id(id) = named else { return false };
         self.image()
             .topic_by_id(*id)
-            .is_some_and(|topic| times.contains_key(&TopicNameOrId::Name(topic.name.to_string())))
+            .is_some_and(|topic| counts.contains_key(&TopicNameOrId::Name(topic.name.to_string())))
     }
 
     /// Deletes one topic, or returns why not. One record removes the topic with its partitions and
@@ -61,10 +61,10 @@ impl DecisionBuilder<'_, '_> {
     fn delete(
         &mut self,
         named: &TopicNameOrId,
-        times: &BTreeMap<TopicNameOrId, usize>,
+        counts: &BTreeMap<TopicNameOrId, usize>,
     ) -> DeletableTopicResult {
         let invalid = |message: &'static str| ApiError::new(ErrorCode::INVALID_REQUEST, message);
-        let twice = times.get(named).is_some_and(|times| *times > 1);
+        let twice = counts.get(named).is_some_and(|counts| *counts > 1);
         let (topic, unknown) = match named {
             TopicNameOrId::Name(name) => (self.image().topic(name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
             TopicNameOrId::Id(id) => (self.image().topic_by_id(*id), ErrorCode::UNKNOWN_TOPIC_ID),
@@ -94,7 +94,7 @@ impl DecisionBuilder<'_, '_> {
             return refuse(ApiError::new(unknown, message));
         };
         let name = Some(TopicName(wire(&topic.name)));
-        if matches!(named, TopicNameOrId::Name(_)) && times.contains_key(&TopicNameOrId::Id(topic.id)) {
+        if matches!(named, TopicNameOrId::Name(_)) && counts.contains_key(&TopicNameOrId::Id(topic.id)) {
             let message = "The provided topic name maps to an ID that was already supplied.";
             return failed(name, topic.id, invalid(message));
         }

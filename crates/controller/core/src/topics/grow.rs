@@ -53,35 +53,35 @@ impl DecisionBuilder<'_, '_> {
     /// other errors. Topics that do not exist do not count.
     fn adds_too_many(&self, topics: &[&CreatePartitionsTopic]) -> bool {
         let added = topics.iter().filter_map(|topic| {
-            let have = self.image().topic(&topic.name)?.partitions.len();
-            Some(usize::try_from(topic.count).unwrap_or(0).saturating_sub(have))
+            let current_count = self.image().topic(&topic.name)?.partitions.len();
+            Some(usize::try_from(topic.count).unwrap_or(0).saturating_sub(current_count))
         });
         added.fold(0usize, usize::saturating_add) > MAX_PARTITIONS_PER_REQUEST
     }
 
     /// Returns the records of the new partitions. The request names the total count, not the number to add.
-    pub(crate) fn grow(&mut self, wanted: &CreatePartitionsTopic) -> Result<Vec<MetadataEntry>, ApiError> {
-        let topic = self.image().topic(&wanted.name).cloned();
+    pub(crate) fn grow(&mut self, requested: &CreatePartitionsTopic) -> Result<Vec<MetadataEntry>, ApiError> {
+        let topic = self.image().topic(&requested.name).cloned();
         let topic = topic.ok_or(ApiError::from(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
-        let have = topic.partition_count();
+        let current_count = topic.partition_count();
         let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, message));
-        if wanted.count == have {
-            return refuse(format!("Topic already has {have} partition(s)."));
+        if requested.count == current_count {
+            return refuse(format!("Topic already has {current_count} partition(s)."));
         }
-        if wanted.count < have {
+        if requested.count < current_count {
             return refuse(format!(
-                "The topic {} currently has {have} partition(s); {} would not be an increase.",
-                topic.name, wanted.count
+                "The topic {} currently has {current_count} partition(s); {} would not be an increase.",
+                topic.name, requested.count
             ));
         }
         check_growth(&topic.name)?;
-        let added = wanted.count - have;
-        let assignments = match &wanted.assignments {
+        let added = requested.count - current_count;
+        let assignments = match &requested.assignments {
             Some(assignments) => self.check_added_assignments(&topic, assignments, added)?,
             None => self.assign_added_partitions(&topic, added)?,
         };
         let mut records = Vec::with_capacity(assignments.len());
-        for (index, replicas) in (have..).zip(assignments) {
+        for (index, replicas) in (current_count..).zip(assignments) {
             let record = self.new_partition(topic.id, index, replicas)?;
             records.push(self.state.entry(record));
         }

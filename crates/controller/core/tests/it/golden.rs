@@ -392,7 +392,7 @@ impl goldenscript::Runner for Runner {
             "pause" => {
                 let ms = args.next_pos().map_or(Ok(0), str::parse)?;
                 self.now = self.now.plus(ms);
-                Controller::paused(&self.state, &mut self.soft, self.now, ms);
+                Controller::on_paused(&self.state, &mut self.soft, self.now, ms);
                 return Ok(out);
             }
             "configured" => {

@@ -109,21 +109,21 @@ impl ActiveController {
     /// not answer. `UNSUPPORTED_VERSION` if the controller does not support the request.
     pub fn send_with_retries<Q: ActiveControllerCall>(
         &self,
-        question: Q,
+        call: Q,
     ) -> impl Future<Output = Result<Q::Response, ErrorCode>> + Send + use<Q> {
         let inner = self.0.clone();
-        let here = inner.active_quorum().map(|quorum| question.submit_local(&**quorum));
+        let local_response = inner.active_quorum().map(|quorum| call.submit_local(&**quorum));
         async move {
-            match here {
-                Some(here) => match here.await {
-                    Err(ErrorCode::NOT_CONTROLLER) => inner.search(&question).await,
-                    Ok(answer) if question.changes_metadata() => {
+            match local_response {
+                Some(local_response) => match local_response.await {
+                    Err(ErrorCode::NOT_CONTROLLER) => inner.retry_until_answered(&call).await,
+                    Ok(response) if call.changes_metadata() => {
                         inner.apply_newest().await;
-                        Ok(answer)
+                        Ok(response)
                     }
-                    answer => answer,
+                    response => response,
                 },
-                None => inner.search(&question).await,
+                None => inner.retry_until_answered(&call).await,
             }
         }
     }
@@ -142,33 +142,36 @@ impl Inner {
 
     /// Sends the request to whichever controller is active, and retries on `NOT_CONTROLLER` until the
     /// channel's timeout expires.
-    async fn search<Q: ActiveControllerCall>(&self, question: &Q) -> Result<Q::Response, ErrorCode> {
-        let mut search = RetryState::new(self, question.channel());
+    async fn retry_until_answered<Q: ActiveControllerCall>(
+        &self,
+        call: &Q,
+    ) -> Result<Q::Response, ErrorCode> {
+        let mut retry = RetryState::new(self, call.channel());
         loop {
-            let answer = match search.target()? {
-                Target::Here(quorum) => question.submit_local(quorum).await,
+            let response = match retry.target()? {
+                Target::Here(quorum) => call.submit_local(quorum).await,
                 Target::Peer(address, peer) => {
-                    let answer = tokio::select! {
+                    let response = tokio::select! {
                         biased;
-                        answer = timeout_at(search.deadline, question.send_remote(&peer)) => answer,
-                        () = search.replaced(address.id) => {
+                        response = timeout_at(retry.deadline, call.send_remote(&peer)) => response,
+                        () = retry.wait_until_replaced(address.id) => {
                             // Close the connection, so that later requests do not queue up behind this one.
                             peer.close();
                             continue;
                         }
                     };
-                    let answer = answer.map_err(|_| ErrorCode::REQUEST_TIMED_OUT)?;
-                    answer.unwrap_or_else(|error| Err(code_of(&address, &error)))
+                    let response = response.map_err(|_| ErrorCode::REQUEST_TIMED_OUT)?;
+                    response.unwrap_or_else(|error| Err(code_of(&address, &error)))
                 }
                 Target::Unknown => Err(ErrorCode::NOT_CONTROLLER),
             };
-            if answer.is_ok() && question.changes_metadata() {
+            if response.is_ok() && call.changes_metadata() {
                 self.catch_up().await;
             }
-            if !matches!(answer, Err(ErrorCode::NOT_CONTROLLER)) {
-                return answer;
+            if !matches!(response, Err(ErrorCode::NOT_CONTROLLER)) {
+                return response;
             }
-            search.pause().await?;
+            retry.pause().await?;
         }
     }
 }

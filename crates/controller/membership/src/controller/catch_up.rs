@@ -78,12 +78,12 @@ impl Inner {
             let leader = self.access.leader.borrow().clone();
             if let Some(at) = leader.filter(|at| at.id != self.access.node_id) {
                 let peer = self.connection(Channel::Clients, &at);
-                let mut search = RetryState::new(self, Channel::Clients);
-                let answer = tokio::select! {
-                    answer = peer.request::<DescribeQuorumRequest>(0..=2, |_| request()) => answer,
-                    () = search.replaced(at.id) => continue,
+                let mut retry = RetryState::new(self, Channel::Clients);
+                let response = tokio::select! {
+                    response = peer.request::<DescribeQuorumRequest>(0..=2, |_| request()) => response,
+                    () = retry.wait_until_replaced(at.id) => continue,
                 };
-                match answer.map(|(_, answer)| high_watermark_in(&answer)) {
+                match response.map(|(_, response)| high_watermark_in(&response)) {
                     Ok(Ok(end)) => return Some(end),
                     Ok(Err(code)) if code != ErrorCode::NOT_LEADER_OR_FOLLOWER => {
                         debug!("Node {} refuses to describe the metadata quorum: {code}", at.id);
@@ -108,9 +108,9 @@ fn request() -> DescribeQuorumRequest {
 }
 
 /// Extracts the high watermark of the metadata log from a response.
-fn high_watermark_in(answer: &DescribeQuorumResponse) -> Result<Offset, ErrorCode> {
-    let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
-    match (ErrorCode(answer.error_code), partition) {
+fn high_watermark_in(response: &DescribeQuorumResponse) -> Result<Offset, ErrorCode> {
+    let partition = response.topics.first().and_then(|topic| topic.partitions.first());
+    match (ErrorCode(response.error_code), partition) {
         // A newly elected Kafka controller does not know its high watermark yet.
         (ErrorCode::NONE, Some(partition)) if partition.error_code == 0 && partition.high_watermark < 0 => {
             Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
@@ -130,16 +130,16 @@ mod tests {
 
     #[test]
     fn reads_the_high_watermark_unless_refused() {
-        let answer = |of_all: i16, of_one: i16| {
+        let response = |of_all: i16, of_one: i16| {
             let partition =
                 response::PartitionData::default().with_error_code(of_one).with_high_watermark(906);
             let topic = response::TopicData::default().with_partitions(vec![partition]);
             DescribeQuorumResponse::default().with_error_code(of_all).with_topics(vec![topic])
         };
-        assert_eq!(high_watermark_in(&answer(0, 0)), Ok(906));
-        assert_eq!(high_watermark_in(&answer(0, 6)), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
-        assert_eq!(high_watermark_in(&answer(31, 0)), Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
-        let mut early = answer(0, 0);
+        assert_eq!(high_watermark_in(&response(0, 0)), Ok(906));
+        assert_eq!(high_watermark_in(&response(0, 6)), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        assert_eq!(high_watermark_in(&response(31, 0)), Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+        let mut early = response(0, 0);
         early.topics[0].partitions[0].high_watermark = -1;
         assert_eq!(high_watermark_in(&early), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         let none = DescribeQuorumResponse::default();

@@ -70,8 +70,8 @@ impl ActiveController {
     /// The controller's refusal, or an error of [`send`](Self::send).
     pub fn create_topic(&self, topic: CreatableTopic) -> BoxFuture<'static, Result<bool, Error>> {
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(CREATION_MS);
-        Box::pin(self.send(request).map(|answer| {
-            let result = answer.and_then(|mut it| it.topics.pop().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR));
+        Box::pin(self.send(request).map(|response| {
+            let result = response.and_then(|mut it| it.topics.pop().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR));
             let result = result.map_err(|code| Error::from_code(code, None))?;
             match ErrorCode(result.error_code) {
                 ErrorCode::TOPIC_ALREADY_EXISTS => Ok(false),
@@ -90,8 +90,8 @@ impl ActiveController {
         writes: &[StateWrite],
         limit: Duration,
     ) -> BoxFuture<'static, Result<(), ErrorCode>> {
-        Box::pin(timeout(limit, self.send(state_request(writes))).map(|answer| {
-            let response = answer.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT))?;
+        Box::pin(timeout(limit, self.send(state_request(writes))).map(|result| {
+            let response = result.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT))?;
             match response.responses.first().map(|it| ErrorCode(it.error_code)) {
                 Some(ErrorCode::NONE) => Ok(()),
                 code => Err(code.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)),

@@ -68,11 +68,11 @@ impl<'a> RetryState<'a> {
         Ok(Target::Peer(address, peer))
     }
 
-    /// Completes when a controller other than `asked` is active. A period without an active controller does
-    /// not count, because `asked` may win the election.
-    pub(super) fn replaced(&mut self, asked: NodeId) -> BoxFuture<'_, ()> {
+    /// Completes when a controller other than `target` is active. A period without an active controller does
+    /// not count, because `target` may win the election.
+    pub(super) fn wait_until_replaced(&mut self, target: NodeId) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            while self.leader.borrow_and_update().as_ref().is_none_or(|leader| leader.id == asked)
+            while self.leader.borrow_and_update().as_ref().is_none_or(|leader| leader.id == target)
                 && self.inner.active_quorum().is_none()
             {
                 tokio::select! {
@@ -90,7 +90,7 @@ impl<'a> RetryState<'a> {
     /// Waits until the next attempt is due. Returns `NOT_CONTROLLER` at the deadline.
     pub(super) fn pause(&mut self) -> BoxFuture<'_, Result<(), ErrorCode>> {
         let Self { leader, status, deadline, .. } = self;
-        let news = async move {
+        let next_attempt = async move {
             tokio::select! {
                 // After an error, the sender is gone and only the timer is left.
                 Ok(()) = leader.changed() => {}
@@ -98,7 +98,7 @@ impl<'a> RetryState<'a> {
                 () = sleep(RETRY) => {}
             }
         };
-        timeout_at(*deadline, news).map(|ended| ended.map_err(|_| ErrorCode::NOT_CONTROLLER)).boxed()
+        timeout_at(*deadline, next_attempt).map(|ended| ended.map_err(|_| ErrorCode::NOT_CONTROLLER)).boxed()
     }
 }
 

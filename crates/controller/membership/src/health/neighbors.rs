@@ -21,18 +21,18 @@ use tracing::debug;
 use super::{BrokerIncarnation, PeerHealth, ProbedConnection};
 
 /// Timeout for connecting.
-const SETUP: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before the next attempt to connect.
 const RETRY: Duration = Duration::from_millis(200);
 /// Maximum time that requests wait for the response to a probe. The connections of a killed process are
 /// closed within this time.
-const PROBE: Duration = Duration::from_millis(10);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(10);
 /// Interval between probes of a broker that responded too late or rejected authentication. Requests do not
 /// wait for such a broker until it responds in time again.
-const SLOW_PROBE: Duration = Duration::from_secs(1);
+const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection that ends within this time counts as short-lived: the broker may have refused it, for example
 /// because of a connection limit. After three in a row, reconnecting is delayed.
-const SHORT: Duration = Duration::from_secs(1);
+const SHORT_LIVED: Duration = Duration::from_secs(1);
 
 /// Starts to watch the other brokers in the image. `listener` is the name of the inter-broker listener, and
 /// `peers` has the settings of the connections to it.
@@ -78,15 +78,15 @@ impl Drop for WatchedBroker {
 async fn keep_connected(mut watched: WatchedBroker, at: Endpoint, peers: PeerOptions) {
     let health = watched.health.clone();
     let process @ (id, _) = watched.process;
-    let mut short = 0;
+    let mut short_lived_count = 0;
     // True if the broker has closed a connection in an orderly way, and has not responded since.
     let mut has_closed = false;
     loop {
-        match contact(Some(PeerId::Broker(id)), &at.host, at.port, SETUP, &peers).await {
+        match contact(Some(PeerId::Broker(id)), &at.host, at.port, CONNECT_TIMEOUT, &peers).await {
             Ok(mut contact) => {
                 let since = Instant::now();
                 watched.is_connected = true;
-                let connection = health.connected(process);
+                let connection = health.add_connection(process);
                 let alive = || {
                     has_closed = false;
                     health.clear_missing(process);
@@ -104,13 +104,13 @@ async fn keep_connected(mut watched: WatchedBroker, at: Endpoint, peers: PeerOpt
                 watched.is_connected = false;
                 if let DisconnectReason::Refused(why) = end {
                     debug!("Broker {id} is alive, but does not accept this broker: {why}");
-                    sleep(SLOW_PROBE).await;
+                    sleep(SLOW_PROBE_INTERVAL).await;
                     continue;
                 }
-                short = if since.elapsed() < SHORT { short + 1 } else { 0 };
+                short_lived_count = if since.elapsed() < SHORT_LIVED { short_lived_count + 1 } else { 0 };
                 // Reconnect immediately. The broker may have closed an idle connection, or it may be exiting
                 // with its listener still open.
-                if short < 3 {
+                if short_lived_count < 3 {
                     continue;
                 }
             }
@@ -155,7 +155,7 @@ async fn probe_until_end(
             if in_time {
                 connection.wait_until_needed().await;
             } else {
-                sleep(SLOW_PROBE).await;
+                sleep(SLOW_PROBE_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -167,10 +167,10 @@ async fn probe_until_end(
 }
 
 /// Sends one probe and waits for the response without a timeout, because the latency between distant brokers
-/// can always exceed [`PROBE`]. Returns false if the response was late.
+/// can always exceed [`PROBE_TIMEOUT`]. Returns false if the response was late.
 async fn probe(contact: &mut LivenessConnection, connection: &ProbedConnection) -> Result<bool, PeerError> {
     let mut answer = pin!(contact.probe());
-    if let Ok(answered) = timeout(PROBE, answer.as_mut()).await {
+    if let Ok(answered) = timeout(PROBE_TIMEOUT, answer.as_mut()).await {
         return answered.map(|()| {
             connection.record_answer();
             true
@@ -279,11 +279,11 @@ mod tests {
         let port = process.port;
         let (cell, health, _watching) = watch(port);
         until("probed", || process.probes() > 0).await;
-        assert!(!health.holds((2, 20), |it| it.missing.is_some()));
+        assert!(!health.holds((2, 20), |it| it.missing_since.is_some()));
         process.kill().await;
-        until("missing", || health.holds((2, 20), |it| it.missing.is_some())).await;
+        until("missing", || health.holds((2, 20), |it| it.missing_since.is_some())).await;
         cell.publish(image(port, true));
-        until("fenced", || !health.holds((2, 20), |it| it.missing.is_some())).await;
+        until("fenced", || !health.holds((2, 20), |it| it.missing_since.is_some())).await;
         assert!(health.holds((2, 20), |it| it.was_recently_fenced()));
     }
 
@@ -293,9 +293,9 @@ mod tests {
         let (_cell, health, watching) = watch(process.port);
         until("probed", || process.probes() > 0).await;
         process.kill().await;
-        until("missing", || health.holds((2, 20), |it| it.missing.is_some())).await;
+        until("missing", || health.holds((2, 20), |it| it.missing_since.is_some())).await;
         drop(watching);
-        until("forgotten", || !health.holds((2, 20), |it| it.missing.is_some())).await;
+        until("forgotten", || !health.holds((2, 20), |it| it.missing_since.is_some())).await;
     }
 
     #[tokio::test]
@@ -304,11 +304,11 @@ mod tests {
         let (_cell, health, _watching) = watch(listener.local_addr().expect("bound").port());
         let (first, _) = listener.accept().await.expect("a connection");
         drop(first);
-        until("missing", || health.holds((2, 20), |it| it.missing.is_some())).await;
+        until("missing", || health.holds((2, 20), |it| it.missing_since.is_some())).await;
         let (mut second, _) = listener.accept().await.expect("a second connection");
-        assert!(health.holds((2, 20), |it| it.missing.is_some()), "the process may be ending");
+        assert!(health.holds((2, 20), |it| it.missing_since.is_some()), "the process may be ending");
         answer_probe(&mut second).await.expect("a probe");
-        until("found", || !health.holds((2, 20), |it| it.missing.is_some())).await;
+        until("found", || !health.holds((2, 20), |it| it.missing_since.is_some())).await;
     }
 
     #[tokio::test]
@@ -317,9 +317,9 @@ mod tests {
         let (_cell, health, _watching) = watch(listener.local_addr().expect("bound").port());
         let (mut stream, _) = listener.accept().await.expect("a connection");
         stream.readable().await.expect("a probe");
-        sleep(3 * PROBE).await;
+        sleep(3 * PROBE_TIMEOUT).await;
         // After a stall, both timers fire at once. The watcher must see its timeout before the answer.
-        sleep(PROBE).await;
+        sleep(PROBE_TIMEOUT).await;
         answer_probe(&mut stream).await.expect("a late answer");
         stream.readable().await.expect("another probe, though no request waits");
         assert!(!health.needs_liveness_check(|id| id == 2));
@@ -338,7 +338,7 @@ mod tests {
         cell.publish(image(port, true));
         tokio::task::yield_now().await;
         assert!(
-            !health.holds((2, 20), |it| it.missing.is_some())
+            !health.holds((2, 20), |it| it.missing_since.is_some())
                 && !health.holds((2, 20), |it| it.was_recently_fenced())
         );
         drop(watching);

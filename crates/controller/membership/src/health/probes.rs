@@ -33,7 +33,7 @@ struct ProbeCounters {
 impl ProbeCounters {
     /// Requests a new probe and returns its number. An earlier probe proves nothing, because the neighbor may
     /// have died after responding to it.
-    fn want(&mut self) -> u64 {
+    fn request_probe(&mut self) -> u64 {
         self.wanted = self.sent + 1;
         self.wanted
     }
@@ -46,7 +46,7 @@ impl ProbeCounters {
         wanted
     }
 
-    fn answer(&mut self) {
+    fn record_answer(&mut self) {
         self.answered = self.sent;
         self.overdue = false;
     }
@@ -60,49 +60,53 @@ impl ProbeCounters {
 /// Probe state of the connection to one neighbor.
 #[derive(Debug, Default)]
 pub(super) struct ProbeState {
-    count: watch::Sender<ProbeCounters>,
+    counters: watch::Sender<ProbeCounters>,
     wanted: Notify,
 }
 
 impl PeerHealth {
     /// Adds a connection to another broker, over which probes can be sent.
-    pub fn connected(self: &Arc<Self>, process: BrokerIncarnation) -> ProbedConnection {
-        let line = Arc::<ProbeState>::default();
-        self.update(process, |health| health.probes = Some(line.clone()));
-        ProbedConnection { health: self.clone(), process, line }
+    pub fn add_connection(self: &Arc<Self>, process: BrokerIncarnation) -> ProbedConnection {
+        let state = Arc::<ProbeState>::default();
+        self.update(process, |health| health.probes = Some(state.clone()));
+        ProbedConnection { health: self.clone(), process, state }
     }
 
     /// Returns the connections whose probes a response must wait for, if it `names` these brokers.
-    pub(super) fn lines(&self, mut names: impl FnMut(NodeId) -> bool) -> Vec<Arc<ProbeState>> {
+    pub(super) fn probe_states(&self, mut names: impl FnMut(NodeId) -> bool) -> Vec<Arc<ProbeState>> {
         let table = self.table.lock();
-        let lines = table.iter().filter_map(|((id, _), health)| Some((*id, health.probes.as_ref()?)));
-        lines.filter(|(id, line)| !line.is_overdue() && names(*id)).map(|(_, line)| line.clone()).collect()
+        let states = table.iter().filter_map(|((id, _), health)| Some((*id, health.probes.as_ref()?)));
+        states
+            .filter(|(id, state)| !state.is_overdue() && names(*id))
+            .map(|(_, state)| state.clone())
+            .collect()
     }
 }
 
 /// Sends a probe on each connection, and waits until each probe is answered, overdue or disconnected.
-pub(super) async fn probe_all(lines: Vec<Arc<ProbeState>>) {
-    let wanted: Vec<_> = lines.iter().map(|line| line.want()).collect();
+pub(super) async fn probe_all(states: Vec<Arc<ProbeState>>) {
+    let wanted: Vec<_> = states.iter().map(|state| state.request_probe()).collect();
     for (mut count, probe) in wanted {
-        // The result can be ignored: a lost connection counts as overdue, and `lines` keeps the sender alive.
+        // The result can be ignored: a lost connection counts as overdue, and `states` keeps the sender
+        // alive.
         let _ = count.wait_for(|count| count.is_over(probe)).await;
     }
 }
 
 impl ProbeState {
     fn is_overdue(&self) -> bool {
-        self.count.borrow().overdue
+        self.counters.borrow().overdue
     }
 
-    fn want(&self) -> (watch::Receiver<ProbeCounters>, u64) {
+    fn request_probe(&self) -> (watch::Receiver<ProbeCounters>, u64) {
         let mut probe = 0;
         // The closure returns `false` so that waiting requests are not woken, since no probe was answered.
-        self.count.send_if_modified(|count| {
-            probe = count.want();
+        self.counters.send_if_modified(|count| {
+            probe = count.request_probe();
             false
         });
         self.wanted.notify_one();
-        (self.count.subscribe(), probe)
+        (self.counters.subscribe(), probe)
     }
 }
 
@@ -111,7 +115,7 @@ impl ProbeState {
 pub struct ProbedConnection {
     health: Arc<PeerHealth>,
     process: BrokerIncarnation,
-    line: Arc<ProbeState>,
+    state: Arc<ProbeState>,
 }
 
 impl ProbedConnection {
@@ -119,26 +123,26 @@ impl ProbedConnection {
     pub async fn wait_until_needed(&self) {
         loop {
             let mut send = false;
-            self.line.count.send_if_modified(|count| {
+            self.state.counters.send_if_modified(|count| {
                 send = count.send_wanted();
                 false
             });
             if send {
                 return;
             }
-            self.line.wanted.notified().await;
+            self.state.wanted.notified().await;
         }
     }
 
     /// Records that the neighbor has responded to the last probe.
     pub fn record_answer(&self) {
-        self.line.count.send_modify(ProbeCounters::answer);
+        self.state.counters.send_modify(ProbeCounters::record_answer);
     }
 
     /// Records that the neighbor has not responded in time. Requests stop waiting for it until the next call
     /// of [`record_answer`](Self::record_answer).
     pub fn record_timeout(&self) {
-        self.line.count.send_modify(|count| count.overdue = true);
+        self.state.counters.send_modify(|count| count.overdue = true);
     }
 }
 
@@ -146,7 +150,7 @@ impl Drop for ProbedConnection {
     fn drop(&mut self) {
         self.record_timeout();
         // A connection to the broker's new address may have replaced this one.
-        self.health.update(self.process, |it| _ = it.probes.take_if(|line| Arc::ptr_eq(line, &self.line)));
+        self.health.update(self.process, |it| _ = it.probes.take_if(|state| Arc::ptr_eq(state, &self.state)));
     }
 }
 
@@ -158,34 +162,34 @@ mod tests {
     fn needs_a_new_probe_when_one_is_in_flight() {
         let mut count = ProbeCounters::default();
         assert!(!count.send_wanted());
-        let first = count.want();
+        let first = count.request_probe();
         assert!(count.send_wanted() && !count.send_wanted());
-        let second = count.want();
-        count.answer();
+        let second = count.request_probe();
+        count.record_answer();
         assert!(count.is_over(first) && !count.is_over(second));
         assert!(count.send_wanted());
-        count.answer();
+        count.record_answer();
         assert!(count.is_over(second));
     }
 
     #[test]
     fn sends_one_probe_for_all_waiting_requests() {
         let mut count = ProbeCounters::default();
-        let probes: Vec<u64> = (0..1000).map(|_| count.want()).collect();
+        let probes: Vec<u64> = (0..1000).map(|_| count.request_probe()).collect();
         assert!(count.send_wanted() && !count.send_wanted());
-        count.answer();
+        count.record_answer();
         assert!(probes.into_iter().all(|probe| count.is_over(probe)));
     }
 
     #[test]
     fn waits_again_after_an_overdue_answer() {
         let mut count = ProbeCounters::default();
-        let probe = count.want();
+        let probe = count.request_probe();
         assert!(count.send_wanted());
         count.overdue = true;
         assert!(count.is_over(probe));
-        count.answer();
-        let next = count.want();
+        count.record_answer();
+        let next = count.request_probe();
         assert!(!count.is_over(next));
     }
 }

@@ -27,8 +27,9 @@ impl PeerHealth {
     /// True if Metadata responses list this broker.
     pub fn is_listed(&self, broker: &BrokerRegistration) -> bool {
         // A missing broker may be fenced before `mark_fenced` is called.
-        let is_lost =
-            || self.holds((broker.id, broker.epoch), |it| it.was_recently_fenced() || it.missing.is_some());
+        let is_lost = || {
+            self.holds((broker.id, broker.epoch), |it| it.was_recently_fenced() || it.missing_since.is_some())
+        };
         // A broker that is shutting down may close its connections before this one learns that it is fenced.
         !broker.fenced || (!broker.in_controlled_shutdown && is_lost())
     }
@@ -36,7 +37,7 @@ impl PeerHealth {
     /// True if a response has to wait for [`wait_for_liveness`](Self::wait_for_liveness), because it names a
     /// broker that may be lost. `names` returns true for the brokers in the response.
     pub fn needs_liveness_check(self: &Arc<Self>, mut names: impl FnMut(NodeId) -> bool) -> bool {
-        !self.lines(&mut names).is_empty() || self.decision(&mut names).is_some()
+        !self.probe_states(&mut names).is_empty() || self.pending_decision(&mut names).is_some()
     }
 
     /// Waits until each broker in a response has shown that it is alive, the controller has handled its loss,
@@ -46,9 +47,9 @@ impl PeerHealth {
     /// the caller must build the response from the newest image.
     pub async fn wait_for_liveness(self: &Arc<Self>, names: impl Fn(&Image, NodeId) -> bool) {
         let image = self.image.get();
-        probe_all(self.lines(|broker| names(&image, broker))).await;
+        probe_all(self.probe_states(|broker| names(&image, broker))).await;
         let image = self.image.get();
-        let decision = self.decision(&mut |broker| names(&image, broker));
+        let decision = self.pending_decision(&mut |broker| names(&image, broker));
         if let Some(decision) = decision {
             decision.await;
         }
@@ -57,7 +58,7 @@ impl PeerHealth {
     /// Returns a future to wait for if a response would name a missing broker. `concerns` returns true for
     /// the brokers in the response. The future completes when the controller has handled the loss, when the
     /// broker responds again, or after a timeout.
-    pub fn decision(
+    pub fn pending_decision(
         self: &Arc<Self>,
         concerns: &mut dyn FnMut(NodeId) -> bool,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
@@ -68,12 +69,12 @@ impl PeerHealth {
             let mut watch = health.image.watch();
             let decided = async {
                 loop {
-                    let found = health.found.notified();
+                    let missing_cleared = health.missing_cleared.notified();
                     if health.awaited_decisions().is_empty() {
                         return;
                     }
                     tokio::select! {
-                        () = found => {}
+                        () = missing_cleared => {}
                         _ = watch.changed() => {}
                     }
                 }
@@ -89,7 +90,7 @@ impl PeerHealth {
             .table
             .lock()
             .iter()
-            .filter_map(|(lost, it)| Some((*lost, it.missing? + DECISION_TIMEOUT)))
+            .filter_map(|(lost, it)| Some((*lost, it.missing_since? + DECISION_TIMEOUT)))
             .collect();
         // The second condition is checked last because it scans all partitions.
         losses.retain(|(lost, until)| *until > Instant::now() && undecided(&self.image.load(), *lost));
@@ -151,10 +152,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn waits_until_a_missing_broker_is_fenced() {
         let (cell, health) = health(&[(1, 10, false), (2, 20, false)]);
-        assert!(health.decision(&mut |_| true).is_none());
+        assert!(health.pending_decision(&mut |_| true).is_none());
         health.mark_missing((2, 20));
-        assert!(health.decision(&mut |id| id == 1).is_none());
-        let decision = health.decision(&mut |id| id == 2).expect("missing");
+        assert!(health.pending_decision(&mut |id| id == 1).is_none());
+        let decision = health.pending_decision(&mut |id| id == 2).expect("missing");
         let mut decision = std::pin::pin!(decision);
         assert!(timeout(Duration::from_millis(100), &mut decision).await.is_err());
         // An image with another change.
@@ -162,7 +163,7 @@ mod tests {
         assert!(timeout(Duration::from_millis(100), &mut decision).await.is_err());
         cell.publish(image(&[(1, 10, false), (2, 20, true)]));
         timeout(Duration::from_millis(1), decision).await.expect("decided");
-        assert!(health.decision(&mut |id| id == 2).is_none());
+        assert!(health.pending_decision(&mut |id| id == 2).is_none());
     }
 
     #[test]
@@ -193,23 +194,23 @@ mod tests {
         // The time of the first report counts.
         health.mark_missing((2, 20));
         let began = Instant::now();
-        health.decision(&mut |_| true).expect("missing").await;
+        health.pending_decision(&mut |_| true).expect("missing").await;
         assert!(began.elapsed() <= Duration::from_millis(201), "{:?}", began.elapsed());
-        assert!(health.decision(&mut |_| true).is_none());
+        assert!(health.pending_decision(&mut |_| true).is_none());
     }
 
     #[tokio::test(start_paused = true)]
     async fn stops_waiting_when_the_broker_answers() {
         let (cell, health) = health(&[(1, 10, false), (2, 20, false)]);
         health.mark_missing((2, 20));
-        let waiting = tokio::spawn(health.decision(&mut |_| true).expect("missing"));
+        let waiting = tokio::spawn(health.pending_decision(&mut |_| true).expect("missing"));
         advance(Duration::from_millis(10)).await;
         health.clear_missing((2, 20));
         timeout(Duration::from_millis(1), waiting).await.expect("found").expect("no panic");
         // A restarted broker has another epoch.
         health.mark_missing((2, 20));
         cell.publish(image(&[(1, 10, false), (2, 30, false)]));
-        assert!(health.decision(&mut |_| true).is_none());
+        assert!(health.pending_decision(&mut |_| true).is_none());
     }
 
     #[tokio::test(start_paused = true)]

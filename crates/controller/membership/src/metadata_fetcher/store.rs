@@ -172,7 +172,7 @@ impl ObserverStore {
     pub(super) fn apply_to(&mut self, high_watermark: Offset) -> Result<bool> {
         let Self { log, applied, since_snapshot, .. } = self;
         let before = applied.next;
-        let returns = applied.image.removed_topics.recreations();
+        let recreations = applied.image.removed_topics.recreations();
         if before >= high_watermark.min(log.end()) {
             return Ok(false);
         }
@@ -191,8 +191,8 @@ impl ObserverStore {
         }
         // If a deleted topic was recreated with its old id, a snapshot is due immediately, because Kafka
         // loses the topic if it replays the deletion and the recreation together.
-        let has_returned_topic = self.applied.image.removed_topics.recreations() != returns;
-        let is_due = has_returned_topic || self.since_snapshot > self.snapshot_bytes;
+        let has_recreated_topic = self.applied.image.removed_topics.recreations() != recreations;
+        let is_due = has_recreated_topic || self.since_snapshot > self.snapshot_bytes;
         if is_due && self.applied.image.open_transaction.is_none() {
             self.write_snapshot()?;
         }
@@ -264,14 +264,14 @@ impl ObserverStore {
         if !last {
             return Ok(Ok(()));
         }
-        let whole = Bytes::from(std::mem::take(&mut self.download));
-        let parsed = checkpoint::parse(whole.clone()).map_err(anyhow::Error::from);
+        let snapshot_file = Bytes::from(std::mem::take(&mut self.download));
+        let parsed = checkpoint::parse(snapshot_file.clone()).map_err(anyhow::Error::from);
         let applied = match parsed.and_then(|batches| self.applied.restored(&batches, id)) {
             Ok(applied) => applied,
             Err(e) => return Ok(Err(format!("The controller sent a snapshot that cannot be read: {e}"))),
         };
         // If the disk is too full for the file, the node fetches a snapshot again at its next startup.
-        self.save(id, &[whole])?;
+        self.save(id, &[snapshot_file])?;
         self.log.reset(id.end_offset)?;
         self.applied = applied;
         self.snapshot = Some(id);

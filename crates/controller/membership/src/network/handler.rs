@@ -28,26 +28,27 @@ impl NetworkWatch {
             if request.node_id < 0 {
                 // Include the controllers' views, because operators can usually reach only the brokers.
                 let controllers = self.other_controllers();
-                let asked = controllers.iter().map(|one| timeout(VIEW_TIMEOUT, self.ask_view(one)));
-                let answers = join_all(asked).await;
-                views.extend(answers.into_iter().filter_map(|answer| Some(answer.ok()?.ok()??.0)));
+                let requests =
+                    controllers.iter().map(|controller| timeout(VIEW_TIMEOUT, self.ask_view(controller)));
+                let responses = join_all(requests).await;
+                views.extend(responses.into_iter().filter_map(|response| Some(response.ok()?.ok()??.0)));
             }
             OttlaNetworkResponse::default().with_views(serde_json::to_vec(&views).unwrap_or_default().into())
         })
     }
 
     fn view(&self) -> NodeView {
-        let clock = &self.parts.clock;
-        let keeper = clock.corrector();
+        let clock = &self.context.clock;
+        let corrector = clock.corrector();
         let now = clock.ticks();
-        let peers = self.parts.controllers.network.peers();
+        let peers = self.context.controllers.network.peers();
         NodeView {
-            id: self.parts.config.node_id,
-            build: Some(self.parts.build.clone()),
+            id: self.context.config.node_id,
+            build: Some(self.context.build.clone()),
             machine_ms: clock.machine().at(now).0,
-            confirmed_ms: keeper.confirmed().map(|confirmed| confirmed.at(now).0),
-            skew_ms: keeper.skew_ms(),
-            is_skewed: keeper.is_skewed(),
+            confirmed_ms: corrector.confirmed().map(|confirmed| confirmed.at(now).0),
+            skew_ms: corrector.skew_ms(),
+            is_skewed: corrector.is_skewed(),
             unreachable: peers.into_iter().filter_map(unreachable).take(MAX_UNREACHABLE).collect(),
         }
     }

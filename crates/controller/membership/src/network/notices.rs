@@ -25,11 +25,11 @@ struct ClockStatus {
 
 impl MetricsSource for ClockMetrics {
     fn write(&self, text: &mut MetricsWriter) {
-        let shown = *self.0.lock();
+        let status = *self.0.lock();
         text.gauge("ottla_clock_skew_seconds", "Time by which this machine is ahead of the other nodes")
-            .value(shown.skew_ms as f64 / 1000.0);
+            .value(status.skew_ms as f64 / 1000.0);
         text.gauge("ottla_clock_expiry_paused", "1 if expiry is paused because the clock is unconfirmed")
-            .value(u8::from(shown.is_paused));
+            .value(u8::from(status.is_paused));
     }
 }
 
@@ -45,12 +45,12 @@ impl ClockReporter {
     }
 
     /// Updates the metrics, and logs a line if the clock's skew or the pause of expiry has begun or ended.
-    pub(super) fn update(&self, keeper: ClockCorrector, now: Millis) {
-        let is_paused = keeper.is_expiry_paused() && now.since(self.started) > QUIET_MS;
-        let new = ClockStatus { skew_ms: keeper.skew_ms(), is_skewed: keeper.is_skewed(), is_paused };
+    pub(super) fn update(&self, corrector: ClockCorrector, now: Millis) {
+        let is_paused = corrector.is_expiry_paused() && now.since(self.started) > QUIET_MS;
+        let new = ClockStatus { skew_ms: corrector.skew_ms(), is_skewed: corrector.is_skewed(), is_paused };
         let old = std::mem::replace(&mut *self.metrics.0.lock(), new);
         if new.is_skewed && !old.is_skewed {
-            let effect = match keeper.confirmed() {
+            let effect = match corrector.confirmed() {
                 Some(_) => "This node uses the cluster's time instead",
                 None => "No majority agrees on a time, so data expires by the earliest clock",
             };

@@ -36,7 +36,7 @@ pub(super) enum TimeResponse {
 impl NetworkWatch {
     /// True if the cluster has another node that this one could ask, running or not.
     pub(super) fn knows_others(&self, image: &Image) -> bool {
-        let config = &self.parts.config;
+        let config = &self.context.config;
         let voters = config.quorum.voters.iter().map(|voter| &voter.id);
         let is_other = |id: &NodeId| *id != config.node_id;
         voters.chain(image.controllers.keys()).any(is_other)
@@ -45,20 +45,20 @@ impl NetworkWatch {
 
     /// Returns the other controllers.
     pub(super) fn other_controllers(&self) -> Vec<Witness> {
-        let config = &self.parts.config;
-        let image = self.parts.image.get();
-        let mut all = BTreeMap::new();
+        let config = &self.context.config;
+        let image = self.context.image.get();
+        let mut nodes = BTreeMap::new();
         for voter in &config.quorum.voters {
-            all.insert(voter.id, (&*voter.host, voter.port));
+            nodes.insert(voter.id, (&*voter.host, voter.port));
         }
-        if all.is_empty() {
+        if nodes.is_empty() {
             for &id in image.controllers.keys() {
-                all.extend(registered(config, &image, id).map(|at| (id, (&*at.host, at.port))));
+                nodes.extend(registered(config, &image, id).map(|at| (id, (&*at.host, at.port))));
             }
         }
-        all.remove(&config.node_id);
-        self.controllers.retain(|id| all.contains_key(id));
-        let witnesses = all.into_iter().map(|(node, (host, port))| {
+        nodes.remove(&config.node_id);
+        self.controllers.retain(|id| nodes.contains_key(id));
+        let witnesses = nodes.into_iter().map(|(node, (host, port))| {
             let id = PeerId::Controller(node);
             Witness { id, peer: self.controllers.to(node, id, host, port) }
         });
@@ -68,30 +68,30 @@ impl NetworkWatch {
     /// Returns the other controllers and, if this node is a broker, the brokers that follow it in id order. A
     /// node without the broker role cannot authenticate to brokers.
     pub(super) fn witnesses(&self, controller: &ActiveController) -> Vec<Witness> {
-        let config = &self.parts.config;
-        let mut all = self.other_controllers();
+        let config = &self.context.config;
+        let mut nodes = self.other_controllers();
         // Controllers do not register before metadata version 3.7.
         let leader = controller.access().leader.borrow().clone();
         if let Some(at) = leader
-            && all.is_empty()
+            && nodes.is_empty()
         {
             let id = PeerId::Controller(at.id);
-            all.push(Witness { id, peer: self.controllers.separate(Some(id), &at.host, at.port) });
+            nodes.push(Witness { id, peer: self.controllers.separate(Some(id), &at.host, at.port) });
         }
         if !config.is_broker {
-            return all;
+            return nodes;
         }
-        let image = self.parts.image.get();
+        let image = self.context.image.get();
         let ids = || image.alive_brokers().filter(|it| !it.in_controlled_shutdown).map(|it| it.id);
         let ring = ids().filter(|id| *id > config.node_id).chain(ids().filter(|id| *id < config.node_id));
-        let new = ring.filter(|id| all.iter().all(|known| known.id.node() != *id));
+        let new = ring.filter(|id| nodes.iter().all(|known| known.id.node() != *id));
         let chosen: Vec<_> = new.take(MAX_BROKERS).collect();
         self.brokers.retain(|id| chosen.contains(id));
         for id in chosen {
             let peer = self.brokers.to_broker(&image, id, &config.listeners.to_brokers);
-            all.extend(peer.map(|peer| Witness { id: PeerId::Broker(id), peer }));
+            nodes.extend(peer.map(|peer| Witness { id: PeerId::Broker(id), peer }));
         }
-        all
+        nodes
     }
 
     /// Returns a node's view (the state of its clock and its unreachable peers) and the monotonic time at
@@ -100,19 +100,19 @@ impl NetworkWatch {
         let mut sent = Millis(0);
         let request = |_| {
             // The connection is open at this point, so its setup does not count toward the round trip.
-            sent = self.parts.clock.ticks();
-            OttlaNetworkRequest::default().with_node_id(self.parts.config.node_id)
+            sent = self.context.clock.ticks();
+            OttlaNetworkRequest::default().with_node_id(self.context.config.node_id)
         };
-        let (_, answer) = witness.peer.request(0..=0, request).await?;
-        let view = serde_json::from_slice::<[NodeView; 1]>(&answer.views).ok();
+        let (_, response) = witness.peer.request(0..=0, request).await?;
+        let view = serde_json::from_slice::<[NodeView; 1]>(&response.views).ok();
         Ok(view.filter(|[view]| view.id == witness.id.node()).map(|[view]| (view, sent)))
     }
 
     /// Asks a node for its time.
     pub(super) async fn ask_time(&self, witness: &Witness) -> TimeResponse {
-        let clock = &self.parts.clock;
+        let clock = &self.context.clock;
         let (view, sent) = match self.ask_view(witness).await {
-            Ok(Some(answer)) => answer,
+            Ok(Some(response)) => response,
             Err(PeerError::Unsupported { .. }) => {
                 return self.ask_kafka(witness).await.map_or(TimeResponse::NoTime, TimeResponse::Time);
             }
@@ -131,11 +131,11 @@ impl NetworkWatch {
             .with_topic_name(ottla_client::topic_name(METADATA_TOPIC))
             .with_partitions(vec![PartitionData::default()]);
         let request = |_| DescribeQuorumRequest::default().with_topics(vec![topic]);
-        let sent = self.parts.clock.ticks();
-        let (_, answer) = witness.peer.request(1..=2, request).await.ok()?;
-        let state = answer.topics.first()?.partitions.first().filter(|state| state.leader_id.0 == id)?;
+        let sent = self.context.clock.ticks();
+        let (_, response) = witness.peer.request(1..=2, request).await.ok()?;
+        let state = response.topics.first()?.partitions.first().filter(|state| state.leader_id.0 == id)?;
         let own = state.current_voters.iter().filter(|voter| voter.replica_id.0 == id);
         let wall_ms = own.map(|voter| voter.last_caught_up_timestamp).max().filter(|ms| *ms > 0)?;
-        ClockReading::new(sent, self.parts.clock.ticks(), Millis(wall_ms), None)
+        ClockReading::new(sent, self.context.clock.ticks(), Millis(wall_ms), None)
     }
 }

@@ -48,15 +48,15 @@ fn may_join(quorum: &QuorumView, node_id: NodeId) -> bool {
 }
 
 /// Starts to ask the leader to make this node a voter whenever it is not one. Ends with the quorum's driver.
-pub fn start(identity: Identity, quorum: Handle<Controller>, pace: JoinTiming) -> Task {
-    Task::start("raft-auto-join", join(identity, quorum, pace))
+pub fn start(identity: Identity, quorum: Handle<Controller>, timing: JoinTiming) -> Task {
+    Task::start("raft-auto-join", join(identity, quorum, timing))
 }
 
-async fn join(identity: Identity, quorum: Handle<Controller>, pace: JoinTiming) {
+async fn join(identity: Identity, quorum: Handle<Controller>, timing: JoinTiming) {
     let connections = identity.connections();
     let status = quorum.status();
     loop {
-        tokio::time::sleep(pace.interval).await;
+        tokio::time::sleep(timing.interval).await;
         if status.has_changed().is_err() {
             return;
         }
@@ -69,7 +69,7 @@ async fn join(identity: Identity, quorum: Handle<Controller>, pace: JoinTiming) 
         let Some(leader) = view.voters.iter().find(|voter| Some(voter.id) == view.leader) else { continue };
         let Some(at) = identity.choose(&leader.endpoints) else { continue };
         let peer = connections.to((), PeerId::Controller(leader.id), &at.host, at.port);
-        match ask(&peer, &identity, pace.timeout_ms).await {
+        match request_to_join(&peer, &identity, timing.timeout_ms).await {
             Ok((ErrorCode::NONE, _)) => info!("The quorum's leader accepted this controller as a voter"),
             Ok((code, why)) => debug!("The quorum's leader refused to change the voters: {code} {why}"),
             Err(error) => debug!("The quorum's leader did not answer the request to join: {error}"),
@@ -78,7 +78,11 @@ async fn join(identity: Identity, quorum: Handle<Controller>, pace: JoinTiming) 
 }
 
 /// Sends AddRaftVoter for this node, and returns the response's error code and message.
-async fn ask(peer: &Peer, identity: &Identity, timeout_ms: i32) -> Result<(ErrorCode, String), PeerError> {
+async fn request_to_join(
+    peer: &Peer,
+    identity: &Identity,
+    timeout_ms: i32,
+) -> Result<(ErrorCode, String), PeerError> {
     let listener = |at: &ottla_raft::VoterEndpoint| {
         Listener::default().with_name(wire(&at.name)).with_host(wire(&at.host)).with_port(at.port)
     };
@@ -90,8 +94,11 @@ async fn ask(peer: &Peer, identity: &Identity, timeout_ms: i32) -> Result<(Error
         .with_listeners(identity.endpoints.iter().map(listener).collect())
         .with_ack_when_committed(false);
     // Since version 1, the leader may answer before the change is committed.
-    let (_, answer) = peer.request::<AddRaftVoterRequest>(1..=1, |_| request).await?;
-    Ok((ErrorCode(answer.error_code), answer.error_message.map(|why| why.to_string()).unwrap_or_default()))
+    let (_, response) = peer.request::<AddRaftVoterRequest>(1..=1, |_| request).await?;
+    Ok((
+        ErrorCode(response.error_code),
+        response.error_message.map(|why| why.to_string()).unwrap_or_default(),
+    ))
 }
 
 #[cfg(test)]

@@ -17,9 +17,9 @@ use uuid::Uuid;
 /// crate instead of the server crate, which is rebuilt after every edit.
 pub fn start_member(
     options: Options,
-    parts: DriverContext<Controller>,
+    context: DriverContext<Controller>,
 ) -> Result<RunningDriver<Controller>, RaftError> {
-    ottla_raft::start(options, parts)
+    ottla_raft::start(options, context)
 }
 
 /// The metadata quorum, to which this node belongs as a controller.
@@ -38,10 +38,10 @@ pub trait Quorum: Send + Sync + 'static {
 
     /// Records that an observer fetched from `offset` at `now` (wall clock). The observer has every record
     /// before `offset`.
-    fn observer_fetched(&self, replica: NodeId, directory: Uuid, offset: Offset, now: Millis);
+    fn record_observer_fetch(&self, replica: NodeId, directory: Uuid, offset: Offset, now: Millis);
 
     /// Records that an observer requested the metadata log at `now` (monotonic clock), even unsuccessfully.
-    fn observer_asked(&self, replica: NodeId, now: Millis);
+    fn record_observer_request(&self, replica: NodeId, now: Millis);
 
     /// Returns the id of this node's metadata directory.
     fn directory_id(&self) -> Uuid;
@@ -64,7 +64,7 @@ pub trait Quorum: Send + Sync + 'static {
 
 impl Quorum for Handle<Controller> {
     fn request_snapshot(&self) {
-        let _ = self.snapshot();
+        let _ = self.request_snapshot();
     }
 
     fn deliver(
@@ -85,8 +85,8 @@ impl Quorum for Handle<Controller> {
         Self::status(self)
     }
 
-    fn observer_asked(&self, replica: NodeId, now: Millis) {
-        Self::observer_asked(self, replica, now);
+    fn record_observer_request(&self, replica: NodeId, now: Millis) {
+        Self::record_observer_request(self, replica, now);
     }
 
     fn directory_id(&self) -> Uuid {
@@ -97,8 +97,8 @@ impl Quorum for Handle<Controller> {
         Self::quorum(self)
     }
 
-    fn observer_fetched(&self, replica: NodeId, directory: Uuid, offset: Offset, now: Millis) {
-        Self::observer_fetched(self, replica, directory, offset, now);
+    fn record_observer_fetch(&self, replica: NodeId, directory: Uuid, offset: Offset, now: Millis) {
+        Self::record_observer_fetch(self, replica, directory, offset, now);
     }
 
     fn change_voters(&self, change: VoterChange) -> BoxFuture<'static, Result<(), ApiError>> {
@@ -113,10 +113,10 @@ impl Quorum for Handle<Controller> {
 /// The command was not executed. The code is `NOT_CONTROLLER` if this controller is not active.
 pub fn submit<Q: CoreRequest<Controller>>(
     quorum: &dyn Quorum,
-    question: Q,
+    request: Q,
 ) -> impl Future<Output = Result<Q::Output, ApiError>> + Send + use<Q> {
-    quorum.submit(question.command()).map(|answer| -> Result<Q::Output, ApiError> {
-        Q::answer(answer.map_err(refusal)?).ok_or_else(|| ErrorCode::UNKNOWN_SERVER_ERROR.into())
+    quorum.submit(request.command()).map(|response| -> Result<Q::Output, ApiError> {
+        Q::answer(response.map_err(refusal)?).ok_or_else(|| ErrorCode::UNKNOWN_SERVER_ERROR.into())
     })
 }
 

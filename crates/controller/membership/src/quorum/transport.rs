@@ -109,10 +109,10 @@ impl Identity {
 
 /// Sends messages to the other members of the quorum.
 #[derive(Clone)]
-pub struct Sender(Arc<Inner>);
+pub struct Sender(Arc<SenderState>);
 
 /// The state that a [`Sender`] shares with its tasks.
-struct Inner {
+struct SenderState {
     identity: Identity,
     runtime: Runtime,
     /// Queues by the member's id in raft.
@@ -123,7 +123,7 @@ struct Inner {
     connections: Connections<(u64, Lane)>,
     /// `controller.quorum.bootstrap.servers`.
     bootstrap: Vec<(String, u16)>,
-    heard: Mutex<Option<LastLeaderRequest>>,
+    last_leader_request: Mutex<Option<LastLeaderRequest>>,
     /// Set as soon as the driver runs.
     quorum: OnceLock<Handle<Controller>>,
 }
@@ -131,14 +131,14 @@ struct Inner {
 impl Sender {
     /// Creates a sender without any connection. The caller must be within the runtime.
     pub fn new(identity: Identity, bootstrap: Vec<(String, u16)>) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(SenderState {
             connections: identity.connections(),
             identity,
             runtime: Runtime::current(),
             routes: Mutex::default(),
             endpoints: Mutex::default(),
             bootstrap,
-            heard: Mutex::default(),
+            last_leader_request: Mutex::default(),
             quorum: OnceLock::new(),
         }))
     }
@@ -160,7 +160,7 @@ impl Sender {
 }
 
 /// The [`Transport`] for the quorum's driver. It only queues messages, so it never blocks.
-struct QueuedTransport(Arc<Inner>);
+struct QueuedTransport(Arc<SenderState>);
 
 impl Transport for QueuedTransport {
     fn send(&mut self, messages: Vec<Message>) {
@@ -184,7 +184,7 @@ impl Transport for QueuedTransport {
 }
 
 /// Explains a refusal and names the remedy.
-fn explain(code: ErrorCode) -> String {
+fn explain_refusal(code: ErrorCode) -> String {
     match code {
         ErrorCode::INCONSISTENT_CLUSTER_ID => {
             format!(
@@ -201,7 +201,7 @@ fn explain(code: ErrorCode) -> String {
     }
 }
 
-impl Inner {
+impl SenderState {
     /// Queues a request without messages to a known member.
     fn probe(self: &Arc<Self>, to: u64) {
         if self.endpoints.lock().contains_key(&to) {

@@ -39,7 +39,7 @@ impl<M: StateMachine> Core<M> {
             Ok(()) => self.propose(&mut records, batches, wall).err(),
         };
         match refusal {
-            Some(error) => responses.into_iter().for_each(|(token, _)| self.answer(token, Err(error))),
+            Some(error) => responses.into_iter().for_each(|(token, _)| self.respond(token, Err(error))),
             None => {
                 self.machine.accept(Decision { records, responses });
                 self.machine.hold_audit();

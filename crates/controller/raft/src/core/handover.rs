@@ -19,7 +19,7 @@ const HANDOVER_INTERVAL_MS: i64 = 60_000;
 
 impl<M: StateMachine> Core<M> {
     /// Reports that an observer has asked this member for the metadata log, with or without success.
-    pub fn observer_asked(&mut self, observer: NodeId) {
+    pub fn record_observer_request(&mut self, observer: NodeId) {
         let raft = &self.raw.raft;
         if self.leads() {
             self.stranded.record_leader_contact(observer, self.timers.awake);
@@ -50,11 +50,13 @@ impl<M: StateMachine> Core<M> {
     pub(super) fn hand_over_if_stranded(&mut self) {
         let now = self.timers.awake;
         let raft = &self.raw.raft;
-        let has_all = |id: &u64| {
+        let is_caught_up = |id: &u64| {
             raft.prs().get(*id).is_some_and(|it| it.recent_active && it.matched == raft.raft_log.last_index())
         };
         let voters = self.raw.store().conf_state().voters.iter().copied();
-        let Some((to, observers)) = self.stranded.better_leader(voters.filter(has_all), now) else { return };
+        let Some((to, observers)) = self.stranded.better_leader(voters.filter(is_caught_up), now) else {
+            return;
+        };
         if now < self.next_handover {
             return;
         }

@@ -16,7 +16,7 @@ impl<M: StateMachine> Core<M> {
                 self.options.node_id
             );
             self.machine.stop_leading();
-            self.refuse_waiting(SubmitError::Lost);
+            self.fail_pending_commands(SubmitError::Lost);
         }
         if !leads {
             self.abandon_changes();
@@ -26,7 +26,7 @@ impl<M: StateMachine> Core<M> {
         }
         // Transfer only after a majority knows the commit index, because the voters ignore this leader's
         // commits once the successor campaigns.
-        if self.leaving && leads && self.has_majority_applied_all() {
+        if self.is_resigning && leads && self.has_majority_applied_all() {
             self.transfer_leadership();
         }
         Ok(())
@@ -74,7 +74,7 @@ impl<M: StateMachine> Core<M> {
     ///
     /// raft-rs checks the voters too, but may take twice as long, and a deposed leader would keep responding
     /// to the brokers' heartbeats in the meantime.
-    pub(super) fn check_reach(&mut self) {
+    pub(super) fn resign_if_unreachable(&mut self) {
         if !self.leads() || self.opened_term != self.raw.raft.term {
             return;
         }
@@ -95,7 +95,7 @@ impl<M: StateMachine> Core<M> {
     /// Stops accepting commands and transfers leadership to another voter, if one is up to date. The core
     /// keeps running until it is stopped, but starts no election by itself.
     pub fn resign(&mut self) {
-        self.leaving = true;
+        self.is_resigning = true;
     }
 
     /// True if [`resign`](Self::resign) is complete, so that the member can stop.
@@ -105,7 +105,7 @@ impl<M: StateMachine> Core<M> {
     /// follower therefore waits until it has applied its entries, and a leader waits until a majority has. A
     /// leader also keeps waiting as long as there is another voter that could take over.
     pub fn has_resigned(&self) -> bool {
-        self.leaving
+        self.is_resigning
             && match self.leads() {
                 true => self.has_majority_applied_all() && self.successor().is_none(),
                 false => self.raw.store().last_entry_index() == self.applied.0,

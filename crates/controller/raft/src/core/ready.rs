@@ -24,13 +24,13 @@ const SYNC_MS: i64 = 5000;
 impl<M: StateMachine> Core<M> {
     /// Handles one `Ready` of raft-rs, in the order that raft-rs requires: messages that acknowledge entries
     /// or grant votes must not be sent before the write is synced.
-    pub(super) fn ready(&mut self, now: Millis, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
+    pub(super) fn handle_ready(&mut self, now: Millis, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
         let mut ready = self.raw.ready();
         // A leader may send these before its own write is synced.
         self.transmit(ready.take_messages(), out);
         if !ready.snapshot().is_empty() {
             let hard_state = ready.hs().cloned().unwrap_or_else(|| self.raw.store().hard_state().clone());
-            self.install(ready.snapshot(), hard_state, out)?;
+            self.install_snapshot(ready.snapshot(), hard_state, out)?;
         }
         let committed = ready.take_committed_entries();
         self.apply(committed, now, out)?;
@@ -43,7 +43,7 @@ impl<M: StateMachine> Core<M> {
         let mut light = self.raw.advance(ready);
         self.transmit(light.take_messages(), out);
         if let Some(commit) = light.commit_index() {
-            self.raw.mut_store().committed_at_least(commit);
+            self.raw.mut_store().raise_commit_index(commit);
         }
         let committed = light.take_committed_entries();
         self.apply(committed, now, out)?;
@@ -69,7 +69,7 @@ impl<M: StateMachine> Core<M> {
                 }
                 if batch.header.is_control() {
                     self.quorum.apply_batch(&batch).map_err(bad)?;
-                    self.changes.addresses_changed = true;
+                    self.voter_changes.addresses_changed = true;
                 }
                 opened |= entry.term == self.opened_term;
                 self.last_epoch = epoch;
@@ -85,7 +85,7 @@ impl<M: StateMachine> Core<M> {
         }
         self.applied = last;
         if (self.codec.forced_snapshots)(self.machine.committed()) != forced_snapshots {
-            self.snapshot();
+            self.request_snapshot();
         }
         let appended = if stamped.is_empty() {
             Ok(())
@@ -125,9 +125,9 @@ impl<M: StateMachine> Core<M> {
 
     /// Records the offset at which the metadata log ended after an entry.
     fn record_end_offset(&mut self, entry: &Entry, end: ottla_types::Offset) {
-        self.ends.push_back((entry.index, end));
-        if self.ends.len() > MAX_END_OFFSETS {
-            self.ends.pop_front();
+        self.end_offsets.push_back((entry.index, end));
+        if self.end_offsets.len() > MAX_END_OFFSETS {
+            self.end_offsets.pop_front();
         }
         self.compaction_points.entry_applied(entry, end);
     }
@@ -141,12 +141,12 @@ impl<M: StateMachine> Core<M> {
             let conf_state = self.raw.apply_conf_change(&conf_change(entry)?)?;
             self.raw.mut_store().set_conf_state(conf_state, entry.index)?;
         }
-        self.changes.addresses_changed = true;
+        self.voter_changes.addresses_changed = true;
         Ok(())
     }
 
     /// Replaces the whole state by the leader's snapshot.
-    fn install(
+    fn install_snapshot(
         &mut self,
         snapshot: &Snapshot,
         mut hard_state: HardState,
@@ -161,19 +161,20 @@ impl<M: StateMachine> Core<M> {
         // the last step is missing, recovery resets the metadata log.
         self.files.write(id, &[bytes])?;
         let metadata = snapshot.get_metadata();
-        let cut = CompactionPoint { index: metadata.index, term: metadata.term, offset: id.end_offset };
-        hard_state.commit = hard_state.commit.max(cut.index);
-        self.raw.mut_store().install(cut, metadata.get_conf_state().clone(), &hard_state)?;
+        let compaction_point =
+            CompactionPoint { index: metadata.index, term: metadata.term, offset: id.end_offset };
+        hard_state.commit = hard_state.commit.max(compaction_point.index);
+        self.raw.mut_store().install(compaction_point, metadata.get_conf_state().clone(), &hard_state)?;
         self.log.reset(id.end_offset)?;
         self.machine.install(state);
         self.quorum = quorum;
-        self.applied = (cut.index, cut.term);
+        self.applied = (compaction_point.index, compaction_point.term);
         self.last_epoch = id.epoch;
-        self.ends.clear();
-        self.compaction_points = CompactionPoints::new(cut, self.options.max_entries);
-        self.ends.push_back((cut.index, cut.offset));
-        self.snapshots.installed(id);
-        self.changes.addresses_changed = true;
+        self.end_offsets.clear();
+        self.compaction_points = CompactionPoints::new(compaction_point, self.options.max_entries);
+        self.end_offsets.push_back((compaction_point.index, compaction_point.offset));
+        self.snapshots.record_install(id);
+        self.voter_changes.addresses_changed = true;
         out(Output::Committed(self.machine.committed()));
         Ok(())
     }

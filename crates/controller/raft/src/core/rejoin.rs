@@ -60,7 +60,7 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// Applies the rules of rejoining to a valid message. Returns the message if raft-rs may see it.
-    pub(super) fn screen(&mut self, mut message: Message, ctx: &mut Ctx<'_>) -> Option<Message> {
+    pub(super) fn filter_for_rejoin(&mut self, mut message: Message, ctx: &mut Ctx<'_>) -> Option<Message> {
         if self.rejoining.is_none() && self.proves_loss(&message) {
             tracing::warn!(
                 "This controller has lost entries that it had acknowledged to the leader. It does not vote \
@@ -69,17 +69,17 @@ impl<M: StateMachine> Core<M> {
             self.rejoining = Some(Rejoining::new(self.raft_id, ctx));
         }
         if let Some(rejoining) = &mut self.rejoining {
-            rejoining.reports.heard(message.from);
+            rejoining.reports.record_sender(message.from);
         }
         match message.msg_type() {
-            MessageType::MsgReadIndex => self.report(message),
+            MessageType::MsgReadIndex => self.send_report(message),
             MessageType::MsgReadIndexResp => self.record_report(&message),
             MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
                 if message.context == UNCOUNTED =>
             {
                 message.context.clear();
                 self.record_contact(message.from, ctx);
-                return self.follow_uncounted(message);
+                return self.handle_uncounted_response(message);
             }
             _ if self.rejoining.is_none() => return Some(message),
             // A rejoining member must not campaign, even if the leader asks it to.
@@ -142,18 +142,18 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// Responds to a rejoining member's request for a report.
-    fn report(&mut self, question: Message) {
+    fn send_report(&mut self, request: Message) {
         let Position { term: log_term, index } = self.position();
         let mut report = Message {
             msg_type: MessageType::MsgReadIndexResp.into(),
             from: self.raft_id,
-            to: question.from,
+            to: request.from,
             term: self.raw.raft.term,
             log_term,
             index,
             // `reject` means that the list of voters may be outdated. See `Report::is_final`.
             reject: !self.leads() || self.raw.raft.has_pending_conf(),
-            context: question.context,
+            context: request.context,
             ..Message::default()
         };
         report.mut_snapshot().mut_metadata().set_conf_state(self.conf().clone());
@@ -205,7 +205,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Handles a response from a rejoining member. The leader sends it entries, but keeps its matched index
     /// at 0, so that it does not count toward commits. Returns the response if raft-rs may see it.
-    fn follow_uncounted(&mut self, response: Message) -> Option<Message> {
+    fn handle_uncounted_response(&mut self, response: Message) -> Option<Message> {
         if !self.leads() || response.term != self.raw.raft.term {
             return Some(response);
         }

@@ -51,7 +51,7 @@ impl<M: StateMachine> Core<M> {
             self.contacts.get(&old).is_none_or(|contact| self.timers.awake.since(contact.at) > timeout_ms);
         let learners = self.conf().learners.iter().filter(|id| is_gone && node_of(**id) == Some(voter.id));
         learners.chain([&old]).find_map(|new| {
-            let peer = self.changes.peer(*new)?;
+            let peer = self.voter_changes.peer(*new)?;
             let differs = *new != old || peer.directory_id != voter.directory_id;
             // A replaced directory is accepted only at the voter's current address, where it means that the
             // operator has put the old disk back.

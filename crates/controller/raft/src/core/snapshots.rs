@@ -34,7 +34,7 @@ impl SnapshotState {
         Self { newest, bytes, since: now, offered: 0, requested: false, was_skipped: false }
     }
 
-    pub(super) fn installed(&mut self, id: SnapshotId) {
+    pub(super) fn record_install(&mut self, id: SnapshotId) {
         self.newest = Some(id);
         self.bytes = 0;
     }
@@ -42,7 +42,7 @@ impl SnapshotState {
 
 impl<M: StateMachine> Core<M> {
     /// Requests a snapshot of the committed state.
-    pub fn snapshot(&mut self) {
+    pub fn request_snapshot(&mut self) {
         self.snapshots.requested = true;
     }
 
@@ -54,23 +54,23 @@ impl<M: StateMachine> Core<M> {
 
     /// Writes a snapshot if one is due or a follower needs it, and trims both logs.
     pub(super) fn maintain_logs(&mut self, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
-        if self.raw.store().snapshot_requested() {
+        if self.raw.store().take_snapshot_request() {
             self.offer_snapshot(ctx)?;
         }
         let due = self.snapshot_due().is_some_and(|at| at <= ctx.now);
-        let pauses = self.snapshots.was_skipped && ctx.now.since(self.snapshots.since) < FULL_PAUSE_MS;
-        if (self.snapshots.requested && !pauses)
+        let is_postponed = self.snapshots.was_skipped && ctx.now.since(self.snapshots.since) < FULL_PAUSE_MS;
+        if (self.snapshots.requested && !is_postponed)
             || due
             || self.snapshots.bytes > self.options.max_bytes_between_snapshots
         {
             self.write_snapshot(ctx)?;
         }
-        if let Some(cut) = self.compaction_points.take_due() {
-            debug_assert!(cut.index <= self.applied.0, "only applied entries are deleted");
+        if let Some(compaction_point) = self.compaction_points.take_due() {
+            debug_assert!(compaction_point.index <= self.applied.0, "only applied entries are deleted");
             // After raft's log is compacted, the metadata log has the only copy of the removed entries, so it
             // must be synced first.
             self.log.sync()?;
-            self.raw.mut_store().compact(cut)?;
+            self.raw.mut_store().compact(compaction_point)?;
         }
         if self.raw.store().has_snapshot()
             && self.applied.0 > self.snapshots.offered + self.options.max_entries
@@ -127,21 +127,21 @@ impl<M: StateMachine> Core<M> {
             self.snapshots.newest = Some(id);
             self.snapshots.bytes = 0;
         }
-        self.retain(ctx.wall)
+        self.apply_retention(ctx.wall)
     }
 
     /// Deletes the oldest snapshots while the retention limits are exceeded, each together with the part of
     /// the log that the next snapshot covers.
-    fn retain(&mut self, wall: Millis) -> Result<(), RaftError> {
-        let mut all: std::collections::VecDeque<SnapshotId> = self.files.snapshots()?.into();
-        while let (Some(oldest), Some(next)) = (all.front().copied(), all.get(1).copied()) {
-            if !self.is_too_old(oldest, wall)? && !self.exceeds_retention_bytes(&all)? {
+    fn apply_retention(&mut self, wall: Millis) -> Result<(), RaftError> {
+        let mut snapshots: std::collections::VecDeque<SnapshotId> = self.files.snapshots()?.into();
+        while let (Some(oldest), Some(next)) = (snapshots.front().copied(), snapshots.get(1).copied()) {
+            if !self.is_too_old(oldest, wall)? && !self.exceeds_retention_bytes(&snapshots)? {
                 break;
             }
             // The log must still reach back to the newest snapshot, because recovery starts there.
             self.log.advance_start(next.end_offset)?;
             self.files.remove(oldest)?;
-            all.pop_front();
+            snapshots.pop_front();
         }
         Ok(())
     }
@@ -149,14 +149,14 @@ impl<M: StateMachine> Core<M> {
     /// True if log and snapshots together exceed `metadata.max.retention.bytes`.
     fn exceeds_retention_bytes(
         &self,
-        all: &std::collections::VecDeque<SnapshotId>,
+        snapshots: &std::collections::VecDeque<SnapshotId>,
     ) -> Result<bool, RaftError> {
-        let Ok(most) = u64::try_from(self.options.retention_bytes) else { return Ok(false) };
+        let Ok(max_bytes) = u64::try_from(self.options.retention_bytes) else { return Ok(false) };
         let mut bytes = self.log.size();
-        for id in all {
+        for id in snapshots {
             bytes += self.files.size(*id)?;
         }
-        Ok(bytes > most)
+        Ok(bytes > max_bytes)
     }
 
     /// True if a snapshot is older than `metadata.max.retention.ms`. The age counts from the append time of

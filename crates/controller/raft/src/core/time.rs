@@ -110,7 +110,7 @@ impl<M: StateMachine> Core<M> {
                 // A tick of raft-rs could start an election.
                 self.raw.raft.election_elapsed += 1;
                 self.ask_for_reports(ctx.now);
-            } else if !self.leaving || self.leads() {
+            } else if !self.is_resigning || self.leads() {
                 self.tick_raft(ctx);
             }
         }
@@ -121,7 +121,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Passes one tick to raft-rs, after checking whether this member should remain the leader.
     fn tick_raft(&mut self, ctx: &mut Ctx<'_>) {
-        self.check_reach();
+        self.resign_if_unreachable();
         self.reseed_jitter(ctx);
         let raft = &mut self.raw.raft;
         if raft.leader_id == raft::INVALID_ID {
@@ -137,7 +137,7 @@ impl<M: StateMachine> Core<M> {
     fn notice_pause(&mut self, now: Millis) {
         let late = self.timers.alarm.take().map_or(0, |alarm| now.since(alarm));
         if late > self.options.election_ms {
-            self.machine.paused(now, late);
+            self.machine.on_paused(now, late);
         }
         if late > self.timers.fetch_timeout_ms && self.leads() && !self.is_sole_voter() {
             tracing::info!(
@@ -191,7 +191,7 @@ impl<M: StateMachine> Core<M> {
     /// it, and a voter also starts a pre-vote shortly. A false alarm is harmless, because voters that still
     /// hear from the leader reject the pre-vote.
     pub fn node_lost(&mut self, node: NodeId, ctx: &mut Ctx<'_>) {
-        if self.leads() || self.leader() != Some(node) || self.leaving {
+        if self.leads() || self.leader() != Some(node) || self.is_resigning {
             return;
         }
         tracing::info!(
@@ -219,7 +219,7 @@ impl<M: StateMachine> Core<M> {
     /// been applied yet, and nothing else would start a second one.
     pub(super) fn campaign_alone(&mut self) -> Result<bool, RaftError> {
         let log = &self.raw.raft.raft_log;
-        if self.leads() || self.leaving || !self.is_sole_voter() || log.applied < log.committed {
+        if self.leads() || self.is_resigning || !self.is_sole_voter() || log.applied < log.committed {
             return Ok(false);
         }
         self.raw.campaign()?;
@@ -229,7 +229,7 @@ impl<M: StateMachine> Core<M> {
     /// Campaigns early after the leader was lost. Stops once a leader is known.
     fn campaign_early(&mut self, ctx: &mut Ctx<'_>) {
         let Some((at, tries)) = self.timers.early_campaign else { return };
-        if self.raw.raft.leader_id != raft::INVALID_ID || self.leaving || self.is_rejoining() {
+        if self.raw.raft.leader_id != raft::INVALID_ID || self.is_resigning || self.is_rejoining() {
             self.timers.early_campaign = None;
             return;
         }

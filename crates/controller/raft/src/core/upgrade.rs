@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{
     Core,
-    voters::{Stage, key, refused},
+    voters::{Stage, refused, replica_key},
 };
 use crate::{Voter, control, membership::member_raft_id, raft_id};
 
@@ -38,7 +38,7 @@ impl<M: StateMachine> Core<M> {
         if self.raw.propose(Vec::new(), batch.to_vec()).is_err() {
             return refused(ErrorCode::NOT_LEADER_OR_FOLLOWER, "This node is transferring its leadership");
         }
-        self.proposed(Some(batch)).map(Some)
+        self.record_proposal(Some(batch)).map(Some)
     }
 
     /// Returns the static voters with the directory ids that they reported.
@@ -58,7 +58,7 @@ impl<M: StateMachine> Core<M> {
             voters.push(named);
         }
         if voters.iter().any(|voter| voter.directory_id.is_nil()) {
-            let keys: Vec<_> = voters.iter().map(|voter| key(voter.id, voter.directory_id)).collect();
+            let keys: Vec<_> = voters.iter().map(|voter| replica_key(voter.id, voter.directory_id)).collect();
             return refused(
                 ErrorCode::INVALID_UPDATE_VERSION,
                 format!("Directory id must be known for all of the voters: [{}]", keys.join(", ")),
@@ -74,8 +74,8 @@ impl<M: StateMachine> Core<M> {
         let (directory_id, endpoints) = if voter.id == self.options.node_id {
             (self.options.directory_id, &self.options.endpoints)
         } else {
-            let seen = self.changes.peer(self.raft_id_of(voter.id, voter.directory_id))?;
-            (seen.directory_id, &seen.endpoints)
+            let peer = self.voter_changes.peer(self.raft_id_of(voter.id, voter.directory_id))?;
+            (peer.directory_id, &peer.endpoints)
         };
         let endpoints = if endpoints.is_empty() { &voter.endpoints } else { endpoints };
         Some(Voter { id: voter.id, directory_id, endpoints: endpoints.clone() })
@@ -101,6 +101,6 @@ impl<M: StateMachine> Core<M> {
         let voter = if votes { self.quorum.voter(id).map(|voter| voter.directory_id) } else { None };
         // A former voter that the leader has not heard from gets the nil directory, so that a node with the
         // same id and a known directory counts as a different member.
-        voter.or_else(|| Some(self.changes.peer(plain).map_or(Uuid::nil(), |seen| seen.directory_id)))
+        voter.or_else(|| Some(self.voter_changes.peer(plain).map_or(Uuid::nil(), |peer| peer.directory_id)))
     }
 }

@@ -79,7 +79,7 @@ impl<M: StateMachine> Core<M> {
         let listed = |raft_id: &&u64| **raft_id == self.raft_id || (self.leads() && heard(raft_id));
         let learners = self.conf().learners.iter().filter(listed);
         let observers = learners.filter_map(|raft_id| {
-            let directory = self.changes.peer(*raft_id).map_or(Uuid::nil(), |seen| seen.directory_id);
+            let directory = self.voter_changes.peer(*raft_id).map_or(Uuid::nil(), |peer| peer.directory_id);
             Some(self.replica(*raft_id, node_of(*raft_id)?, directory, wall))
         });
         QuorumView {
@@ -125,8 +125,8 @@ impl<M: StateMachine> Core<M> {
         if index >= self.applied.0 {
             return self.log.end();
         }
-        let at = self.ends.partition_point(|(known, _)| *known <= index);
-        match at.checked_sub(1).and_then(|at| self.ends.get(at)) {
+        let at = self.end_offsets.partition_point(|(known, _)| *known <= index);
+        match at.checked_sub(1).and_then(|at| self.end_offsets.get(at)) {
             Some((_, end)) => *end,
             None => self.raw.store().compaction_point().offset.min(self.log.end()),
         }

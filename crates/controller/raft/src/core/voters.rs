@@ -89,7 +89,7 @@ struct PendingVoterChange {
 #[derive(Default)]
 pub(super) struct VoterChanges {
     pending: Option<PendingVoterChange>,
-    pub(super) answers: VecDeque<(RequestToken, Result<(), ApiError>)>,
+    pub(super) responses: VecDeque<(RequestToken, Result<(), ApiError>)>,
     pub(super) addresses_changed: bool,
     /// Identities and addresses that nodes reported, by raft id.
     peers: HashMap<u64, PeerInfo>,
@@ -106,7 +106,7 @@ impl VoterChanges {
 
     fn finish(&mut self, result: Result<(), ApiError>) {
         if let Some(token) = self.pending.take().and_then(|pending| pending.token) {
-            self.answers.push_back((token, result));
+            self.responses.push_back((token, result));
         }
     }
 }
@@ -116,7 +116,7 @@ pub(super) fn refused<T>(code: ErrorCode, message: impl Into<String>) -> Result<
 }
 
 /// Formats a voter as Kafka's `ReplicaKey.toString`.
-pub(super) fn key(id: NodeId, directory: Uuid) -> String {
+pub(super) fn replica_key(id: NodeId, directory: Uuid) -> String {
     format!("ReplicaKey(id={id}, directoryId={})", show_id(directory))
 }
 
@@ -124,7 +124,7 @@ impl<M: StateMachine> Core<M> {
     /// Requests a change of the voters. `token` identifies the answer and must not be reused.
     pub fn change_voters(&mut self, token: RequestToken, change: VoterChange, ctx: &mut Ctx<'_>) {
         if let Err(error) = self.begin_change(Some(token), change, ctx) {
-            self.changes.answers.push_back((token, Err(error)));
+            self.voter_changes.responses.push_back((token, Err(error)));
         }
     }
 
@@ -135,10 +135,10 @@ impl<M: StateMachine> Core<M> {
         change: VoterChange,
         ctx: &mut Ctx<'_>,
     ) -> Result<(), ApiError> {
-        if !self.machine.is_active() || self.leaving {
+        if !self.machine.is_active() || self.is_resigning {
             return refused(ErrorCode::NOT_LEADER_OR_FOLLOWER, "This node does not lead the metadata quorum");
         }
-        if self.changes.pending.is_some() {
+        if self.voter_changes.pending.is_some() {
             return refused(
                 ErrorCode::REQUEST_TIMED_OUT,
                 "Request timed out waiting for leader to handle previous voter change request",
@@ -163,16 +163,16 @@ impl<M: StateMachine> Core<M> {
             }
         };
         let Some(stage) = stage else {
-            self.changes.answers.extend(token.map(|token| (token, Ok(()))));
+            self.voter_changes.responses.extend(token.map(|token| (token, Ok(()))));
             return Ok(());
         };
-        self.changes.pending = Some(PendingVoterChange { token, change, deadline, stage });
-        self.changes.addresses_changed = true;
+        self.voter_changes.pending = Some(PendingVoterChange { token, change, deadline, stage });
+        self.voter_changes.addresses_changed = true;
         Ok(())
     }
 
     /// Refuses changes of static voters: `kraft.version` must be 1 first.
-    fn can_change(&self, doing: &str) -> Result<(), ApiError> {
+    fn check_dynamic_quorum(&self, doing: &str) -> Result<(), ApiError> {
         if self.quorum.kraft_version > 0 {
             return Ok(());
         }
@@ -184,15 +184,15 @@ impl<M: StateMachine> Core<M> {
 
     /// Starts adding a voter. It first has to catch up as a learner.
     fn begin_add(&mut self, voter: &Voter) -> Result<Stage, ApiError> {
-        self.can_change("adding")?;
+        self.check_dynamic_quorum("adding")?;
         if self.quorum.voter(voter.id).is_some() {
             let keys: Vec<_> =
-                self.quorum.voters.iter().map(|voter| key(voter.id, voter.directory_id)).collect();
+                self.quorum.voters.iter().map(|voter| replica_key(voter.id, voter.directory_id)).collect();
             return refused(
                 ErrorCode::DUPLICATE_VOTER,
                 format!(
                     "The voter id for {} is already part of the set of voters [{}].",
-                    key(voter.id, voter.directory_id),
+                    replica_key(voter.id, voter.directory_id),
                     keys.join(", ")
                 ),
             );
@@ -205,19 +205,19 @@ impl<M: StateMachine> Core<M> {
 
     /// Starts removing a voter, which becomes a learner. The last voter cannot be removed.
     fn begin_remove(&mut self, id: NodeId, directory: Uuid, ctx: &Ctx<'_>) -> Result<Stage, ApiError> {
-        self.can_change("removing")?;
-        let known = self.quorum.voter(id).is_some_and(|voter| voter.directory_id == directory);
+        self.check_dynamic_quorum("removing")?;
+        let is_voter = self.quorum.voter(id).is_some_and(|voter| voter.directory_id == directory);
         let raft_id = self.raft_id_of(id, directory);
         // The last condition is needed because, during a replacement, the log lists a voter that cannot vote
         // yet.
-        if !known || self.quorum.voters.len() < 2 || self.conf().voters == [raft_id] {
+        if !is_voter || self.quorum.voters.len() < 2 || self.conf().voters == [raft_id] {
             let keys: Vec<_> =
-                self.quorum.voters.iter().map(|voter| key(voter.id, voter.directory_id)).collect();
+                self.quorum.voters.iter().map(|voter| replica_key(voter.id, voter.directory_id)).collect();
             return refused(
                 ErrorCode::VOTER_NOT_FOUND,
                 format!(
                     "Cannot remove voter {} from the set of voters [{}]",
-                    key(id, directory),
+                    replica_key(id, directory),
                     keys.join(", ")
                 ),
             );
@@ -235,16 +235,16 @@ impl<M: StateMachine> Core<M> {
                 "Update voter request didn't include the endpoint for the default listener",
             );
         }
-        let known = |voter: &Voter| {
+        let is_updated_voter = |voter: &Voter| {
             let same = self.quorum.kraft_version == 0 || voter.directory_id == update.directory_id;
             voter.id == update.id && same
         };
-        let Some(at) = self.quorum.voters.iter().position(known) else {
+        let Some(at) = self.quorum.voters.iter().position(is_updated_voter) else {
             return refused(
                 ErrorCode::VOTER_NOT_FOUND,
                 format!(
                     "Cannot update voter {}: it is not in the set of voters",
-                    key(update.id, update.directory_id)
+                    replica_key(update.id, update.directory_id)
                 ),
             );
         };
@@ -255,14 +255,14 @@ impl<M: StateMachine> Core<M> {
         voters[at].endpoints.clone_from(&update.endpoints);
         if self.quorum.kraft_version == 0 {
             self.quorum.voters = voters;
-            self.changes.addresses_changed = true;
+            self.voter_changes.addresses_changed = true;
             return Ok(None);
         }
         let batch = control::voters(&voters, ctx.wall);
         if self.raw.propose(Vec::new(), batch.to_vec()).is_err() {
             return refused(ErrorCode::NOT_LEADER_OR_FOLLOWER, "This node is transferring its leadership");
         }
-        self.proposed(Some(batch)).map(Some)
+        self.record_proposal(Some(batch)).map(Some)
     }
 
     /// Proposes a change of one member. The new voters record is part of the same entry, so that raft and the
@@ -283,12 +283,12 @@ impl<M: StateMachine> Core<M> {
         if self.raw.raft.has_pending_conf() || self.raw.propose_conf_change(Vec::new(), change).is_err() {
             return refused(ErrorCode::REQUEST_TIMED_OUT, "The metadata quorum cannot change its voters now");
         }
-        self.proposed(batch)
+        self.record_proposal(batch)
     }
 
     /// Applies the control batch of the entry that was just proposed to the speculative state, and returns
     /// the stage that waits for this entry.
-    pub(super) fn proposed(&mut self, batch: Option<Bytes>) -> Result<Stage, ApiError> {
+    pub(super) fn record_proposal(&mut self, batch: Option<Bytes>) -> Result<Stage, ApiError> {
         if let Some(batch) = batch
             && let Err(error) = self.accept_batch(&batch)
         {
@@ -299,7 +299,7 @@ impl<M: StateMachine> Core<M> {
     }
 
     pub(super) fn change_due(&self) -> Option<Millis> {
-        self.changes.pending.as_ref().and_then(|pending| pending.deadline)
+        self.voter_changes.pending.as_ref().and_then(|pending| pending.deadline)
     }
 
     /// Advances the pending change of the voters, or maintains the members if none is pending.
@@ -307,9 +307,9 @@ impl<M: StateMachine> Core<M> {
         if !self.machine.is_active() {
             return Ok(());
         }
-        match &self.changes.pending {
+        match &self.voter_changes.pending {
             Some(PendingVoterChange { stage: Stage::Proposed(index), .. }) if self.applied.0 >= *index => {
-                self.changes.finish(Ok(()));
+                self.voter_changes.finish(Ok(()));
             }
             Some(PendingVoterChange { stage: Stage::Learning, deadline, .. }) => {
                 if deadline.is_some_and(|at| at <= ctx.now) {
@@ -330,8 +330,8 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// Returns the voter that is being added, and whether the response waits for the commit.
-    fn adding(&self) -> Option<(Voter, bool)> {
-        match self.changes.pending.as_ref().map(|pending| &pending.change) {
+    fn voter_being_added(&self) -> Option<(Voter, bool)> {
+        match self.voter_changes.pending.as_ref().map(|pending| &pending.change) {
             Some(VoterChange::Add { voter, wait, .. }) => Some((voter.clone(), *wait)),
             _ => None,
         }
@@ -341,26 +341,26 @@ impl<M: StateMachine> Core<M> {
     /// removed keeps its plain raft id (the one without a directory id) on disk, even while it is not a
     /// member.
     fn raft_id_to_add(&self, voter: &Voter) -> u64 {
-        let reported = self.changes.raft_ids.get(&(voter.id, voter.directory_id)).copied();
+        let reported = self.voter_changes.raft_ids.get(&(voter.id, voter.directory_id)).copied();
         reported.unwrap_or_else(|| self.raft_id_of(voter.id, voter.directory_id))
     }
 
     /// Fails the request after the new voter did not catch up in time. The node remains a learner.
     fn abort_adding(&mut self) {
-        let Some((voter, _)) = self.adding() else { return };
+        let Some((voter, _)) = self.voter_being_added() else { return };
         let raft_id = self.raft_id_to_add(&voter);
         let matched = self.raw.raft.prs().get(raft_id).map_or(0, |progress| progress.matched);
         let message = format!(
             "Aborted add voter operation for {} since it is lagging behind: it has {matched} of {} entries",
-            key(voter.id, voter.directory_id),
+            replica_key(voter.id, voter.directory_id),
             self.raw.raft.raft_log.last_index()
         );
-        self.changes.finish(refused(ErrorCode::REQUEST_TIMED_OUT, message));
+        self.voter_changes.finish(refused(ErrorCode::REQUEST_TIMED_OUT, message));
     }
 
     /// Adds a new voter as a learner, and promotes it once it has caught up.
     fn advance_adding(&mut self, ctx: &Ctx<'_>) {
-        let Some((voter, wait)) = self.adding() else { return };
+        let Some((voter, wait)) = self.voter_being_added() else { return };
         let raft_id = self.raft_id_to_add(&voter);
         if self.raw.raft.has_pending_conf() {
             return;
@@ -378,12 +378,12 @@ impl<M: StateMachine> Core<M> {
         voters.sort_by_key(|voter| voter.id);
         let batch = control::voters(&voters, ctx.wall);
         if let Ok(stage) = self.propose_member(ConfChangeType::AddNode, raft_id, Some(batch))
-            && let Some(pending) = &mut self.changes.pending
+            && let Some(pending) = &mut self.voter_changes.pending
         {
             pending.stage = stage;
             pending.deadline = None;
             if !wait && let Some(token) = pending.token.take() {
-                self.changes.answers.push_back((token, Ok(())));
+                self.voter_changes.responses.push_back((token, Ok(())));
             }
         }
     }
@@ -441,8 +441,8 @@ impl<M: StateMachine> Core<M> {
             let (directory_id, endpoints) = if voter.id == self.options.node_id {
                 (self.options.directory_id, &self.options.endpoints)
             } else {
-                let seen = self.changes.peers.get(&self.raft_id_of(voter.id, voter.directory_id))?;
-                (seen.directory_id, &seen.endpoints)
+                let peer = self.voter_changes.peers.get(&self.raft_id_of(voter.id, voter.directory_id))?;
+                (peer.directory_id, &peer.endpoints)
             };
             let same = directory_id == voter.directory_id;
             let moved = same && !endpoints.is_empty() && *endpoints != voter.endpoints;
@@ -452,12 +452,12 @@ impl<M: StateMachine> Core<M> {
 
     /// Fails the pending change after leadership was lost. The next leader may still commit the change.
     pub(super) fn abandon_changes(&mut self) {
-        if self.changes.pending.is_some() {
+        if self.voter_changes.pending.is_some() {
             let lost = refused(
                 ErrorCode::NOT_LEADER_OR_FOLLOWER,
                 "The leader resigned before the change of the voters was committed",
             );
-            self.changes.finish(lost);
+            self.voter_changes.finish(lost);
         }
     }
 
@@ -466,37 +466,38 @@ impl<M: StateMachine> Core<M> {
     ///
     /// A leader adds unknown controllers as learners. It writes new endpoints of a voter to the log in its
     /// next round.
-    pub fn record_peer(&mut self, seen: PeerInfo, sender_raft_id: Option<u64>) {
-        if seen.id < 0 || seen.id == self.options.node_id {
+    pub fn record_peer(&mut self, peer: PeerInfo, sender_raft_id: Option<u64>) {
+        if peer.id < 0 || peer.id == self.options.node_id {
             return;
         }
-        if self.quorum.kraft_version > 0 && seen.directory_id.is_nil() {
+        if self.quorum.kraft_version > 0 && peer.directory_id.is_nil() {
             return;
         }
-        let raft_ids = [raft_id(seen.id, Uuid::nil()), raft_id(seen.id, seen.directory_id)];
+        let raft_ids = [raft_id(peer.id, Uuid::nil()), raft_id(peer.id, peer.directory_id)];
         let reported = sender_raft_id.filter(|raft_id| raft_ids.contains(raft_id));
-        let raft_id = reported.unwrap_or_else(|| self.raft_id_of(seen.id, seen.directory_id));
-        let another = |voter: &Voter| !voter.directory_id.is_nil() && voter.directory_id != seen.directory_id;
-        if reported.is_none() && raft_id == raft_ids[0] && self.quorum.voter(seen.id).is_some_and(another) {
+        let raft_id = reported.unwrap_or_else(|| self.raft_id_of(peer.id, peer.directory_id));
+        let another = |voter: &Voter| !voter.directory_id.is_nil() && voter.directory_id != peer.directory_id;
+        if reported.is_none() && raft_id == raft_ids[0] && self.quorum.voter(peer.id).is_some_and(another) {
             // This node has a voter's node id but another directory. Its endpoints are not the voter's.
             return;
         }
-        let key = (seen.id, seen.directory_id);
+        let key = (peer.id, peer.directory_id);
         if let Some(reported) = reported
-            && (self.changes.raft_ids.len() < 4 * MAX_LEARNERS || self.changes.raft_ids.contains_key(&key))
+            && (self.voter_changes.raft_ids.len() < 4 * MAX_LEARNERS
+                || self.voter_changes.raft_ids.contains_key(&key))
         {
-            self.changes.raft_ids.insert(key, reported);
+            self.voter_changes.raft_ids.insert(key, reported);
         }
-        let known = self.changes.peers.get(&raft_id);
-        if known != Some(&seen) {
-            if known.is_none() && self.changes.peers.len() >= 4 * MAX_LEARNERS {
+        let previous = self.voter_changes.peers.get(&raft_id);
+        if previous != Some(&peer) {
+            if previous.is_none() && self.voter_changes.peers.len() >= 4 * MAX_LEARNERS {
                 return;
             }
-            self.changes.peers.insert(raft_id, seen.clone());
-            self.changes.addresses_changed = true;
+            self.voter_changes.peers.insert(raft_id, peer.clone());
+            self.voter_changes.addresses_changed = true;
         }
-        let busy = self.changes.pending.is_some() || self.raw.raft.has_pending_conf();
-        if !self.machine.is_active() || self.quorum.kraft_version == 0 || busy || self.leaving {
+        let busy = self.voter_changes.pending.is_some() || self.raw.raft.has_pending_conf();
+        if !self.machine.is_active() || self.quorum.kraft_version == 0 || busy || self.is_resigning {
             return;
         }
         let conf = self.conf();
@@ -504,9 +505,9 @@ impl<M: StateMachine> Core<M> {
             return;
         }
         if conf.learners.len() < MAX_LEARNERS {
-            tracing::info!("Adding node {} as an observer of the metadata quorum", seen.id);
+            tracing::info!("Adding node {} as an observer of the metadata quorum", peer.id);
             let _ = self.propose_member(ConfChangeType::AddLearnerNode, raft_id, None);
-        } else if let Some(before) = conf.learners.iter().copied().find(|id| node_of(*id) == Some(seen.id)) {
+        } else if let Some(before) = conf.learners.iter().copied().find(|id| node_of(*id) == Some(peer.id)) {
             // The node is already a learner, but with a directory that it no longer has. Removing that
             // learner frees a slot, and the node is added again after its next report.
             self.contacts.remove(&before);
@@ -514,36 +515,36 @@ impl<M: StateMachine> Core<M> {
         } else {
             tracing::debug!(
                 "Cannot add node {} as an observer: the quorum has {MAX_LEARNERS} already",
-                seen.id
+                peer.id
             );
         }
     }
 
     /// Returns the known addresses of all members, if they changed since the last call.
     pub(super) fn new_addresses(&mut self) -> Option<Vec<(u64, Vec<VoterEndpoint>)>> {
-        if self.changes.addresses_sent && !self.changes.addresses_changed {
+        if self.voter_changes.addresses_sent && !self.voter_changes.addresses_changed {
             return None;
         }
-        self.changes.addresses_sent = true;
-        self.changes.addresses_changed = false;
-        let mut places: HashMap<u64, Vec<VoterEndpoint>> = HashMap::new();
-        let adding = self.adding().map(|(voter, _)| voter);
+        self.voter_changes.addresses_sent = true;
+        self.voter_changes.addresses_changed = false;
+        let mut addresses: HashMap<u64, Vec<VoterEndpoint>> = HashMap::new();
+        let adding = self.voter_being_added().map(|(voter, _)| voter);
         let voters = self.quorum.voters.iter();
         let voters = voters.map(|voter| (self.raft_id_of(voter.id, voter.directory_id), voter));
         let adding = adding.iter().map(|voter| (self.raft_id_to_add(voter), voter));
-        places.extend(voters.chain(adding).map(|(raft_id, voter)| (raft_id, voter.endpoints.clone())));
-        for (raft_id, seen) in &self.changes.peers {
+        addresses.extend(voters.chain(adding).map(|(raft_id, voter)| (raft_id, voter.endpoints.clone())));
+        for (raft_id, peer) in &self.voter_changes.peers {
             // Endpoints that a node reports are newer than those in the log. But in a static quorum,
             // `controller.quorum.voters` decides, as in Kafka.
-            let is_configured = self.quorum.kraft_version == 0 && places.contains_key(raft_id);
-            if !is_configured && !seen.endpoints.is_empty() {
-                places.insert(*raft_id, seen.endpoints.clone());
+            let is_configured = self.quorum.kraft_version == 0 && addresses.contains_key(raft_id);
+            if !is_configured && !peer.endpoints.is_empty() {
+                addresses.insert(*raft_id, peer.endpoints.clone());
             }
         }
-        places.remove(&self.raft_id);
-        let mut places: Vec<_> =
-            places.into_iter().filter(|(raft_id, _)| node_of(*raft_id).is_some()).collect();
-        places.sort_unstable_by_key(|(raft_id, _)| *raft_id);
-        Some(places)
+        addresses.remove(&self.raft_id);
+        let mut addresses: Vec<_> =
+            addresses.into_iter().filter(|(raft_id, _)| node_of(*raft_id).is_some()).collect();
+        addresses.sort_unstable_by_key(|(raft_id, _)| *raft_id);
+        Some(addresses)
     }
 }

@@ -78,7 +78,7 @@ pub(super) fn for_rejoining<S>(
     ];
     let lost_term = terms.into_iter().max().filter(|term| *term > 0);
     let voters = voters(&replayed.quorum);
-    let mut beginning = InitialState {
+    let mut initial_state = InitialState {
         raft_id: own_id(&voters, options),
         voters,
         term: 0,
@@ -86,7 +86,7 @@ pub(super) fn for_rejoining<S>(
         lost_term: Some(0),
     };
     if lost_term.is_none() {
-        return RaftStore::create(old, beginning);
+        return RaftStore::create(old, initial_state);
     }
     let why =
         corruption.map_or("raft's store lacks entries of the metadata log".into(), |error| error.problem());
@@ -98,12 +98,12 @@ pub(super) fn for_rejoining<S>(
     // This member keeps its previous raft id, or derives one from the configuration.
     let is_static = matches!(options.initial_voters, InitialVoters::Static(_));
     let guess = raft_id(options.node_id, if is_static { Uuid::nil() } else { options.directory_id });
-    beginning.raft_id = before.map_or(guess, RaftStore::raft_id);
-    beginning.voters = Vec::new();
-    beginning.lost_term = lost_term;
+    initial_state.raft_id = before.map_or(guess, RaftStore::raft_id);
+    initial_state.voters = Vec::new();
+    initial_state.lost_term = lost_term;
     // Write the store before truncating the log. After a crash in between, a truncated log without the new
     // store could name this member as the only voter.
-    let store = RaftStore::create(old, beginning)?;
+    let store = RaftStore::create(old, initial_state)?;
     replayed.truncate_log(log)?;
     log.sync()?;
     Ok(store)

@@ -35,10 +35,10 @@ impl<S> ReplayedState<S> {
         codec: &Codec<M>,
         mut state: S,
         mut quorum: Membership,
-        chosen: &mut SnapshotSelection,
+        selection: &mut SnapshotSelection,
     ) -> Result<Self, RaftError> {
-        let snapshot = chosen.intact.as_ref().map(|(id, _)| *id);
-        if let Some((id, batches)) = chosen.intact.take() {
+        let snapshot = selection.intact.as_ref().map(|(id, _)| *id);
+        if let Some((id, batches)) = selection.intact.take() {
             state = restore(codec, &state, &mut quorum, &batches, id)?;
         }
         let (end, epoch) = snapshot.map_or((0, 0), |id| (id.end_offset, id.epoch));
@@ -55,7 +55,7 @@ impl<S> ReplayedState<S> {
         codec: &Codec<M>,
         log: &mut dyn MetadataLog,
         files: &dyn Files,
-        chosen: &SnapshotSelection,
+        selection: &SnapshotSelection,
         raft_start: Option<Offset>,
     ) -> Result<Option<RaftError>, RaftError> {
         if log.end() < self.end {
@@ -76,7 +76,7 @@ impl<S> ReplayedState<S> {
         // there is one.
         if raft_start.is_none_or(|start| start > self.end) {
             let gap = raft_start.map(|to| RaftError::Gap { from: self.end, to });
-            return Ok(chosen.corruption_after(self.end, files).or(corruption).or(gap));
+            return Ok(selection.corruption_after(self.end, files).or(corruption).or(gap));
         }
         if corruption.is_some() {
             tracing::warn!(
@@ -130,12 +130,12 @@ fn replay<M: StateMachine>(
 /// Restores a state from the batches of a snapshot.
 pub(crate) fn restore<M: StateMachine>(
     codec: &Codec<M>,
-    like: &M::State,
+    template: &M::State,
     quorum: &mut Membership,
     batches: &[Batch],
     id: SnapshotId,
 ) -> Result<M::State, RaftError> {
-    let mut state = (codec.empty)(like);
+    let mut state = (codec.empty)(template);
     batches.iter().try_for_each(|batch| replay(codec, &mut state, quorum, batch, id.epoch))?;
     (codec.set_position)(&mut state, id.end_offset, id.epoch);
     Ok(state)

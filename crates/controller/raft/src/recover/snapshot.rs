@@ -19,18 +19,18 @@ impl SnapshotSelection {
     /// The node may have stopped while it installed a leader's snapshot. If a snapshot ends beyond raft's
     /// log, the installation had only begun, and the snapshot is ignored.
     pub(super) fn read(files: &dyn Files, raft_end: Option<Offset>) -> Result<Self, RaftError> {
-        let mut chosen = Self::default();
+        let mut selection = Self::default();
         let snapshots = files.snapshots()?.into_iter().rev();
         for id in snapshots.filter(|id| raft_end.is_none_or(|end| id.end_offset <= end)) {
             match checkpoint::split(files.read(id)?) {
                 Ok(batches) => {
-                    chosen.intact = Some((id, batches));
+                    selection.intact = Some((id, batches));
                     break;
                 }
-                Err(why) => chosen.corrupt.push((id, why)),
+                Err(why) => selection.corrupt.push((id, why)),
             }
         }
-        Ok(chosen)
+        Ok(selection)
     }
 
     /// Returns the error for the newest corrupt snapshot, if it ends after `offset`.

@@ -20,7 +20,7 @@ fn world(count: NodeId, max_entries: u64, keeps_all: bool) -> World {
     for number in 0..TOPICS {
         world.create(&format!("topic-{number}"));
         if number == 5 || number == 10 {
-            (1..=count).for_each(|id| world.with(id, |core, _| core.snapshot()).expect("runs"));
+            (1..=count).for_each(|id| world.with(id, |core, _| core.request_snapshot()).expect("runs"));
         }
     }
     world.wait_for_convergence();

@@ -62,7 +62,7 @@ fn hands_over_when_most_observers_reach_only_a_follower() {
         for _ in 0..30 {
             for observer in 10..13 {
                 let asked = if observer < 10 + stranded { follower } else { leader };
-                world.with(asked, |core, _| core.observer_asked(observer));
+                world.with(asked, |core, _| core.record_observer_request(observer));
             }
             world.run(500);
         }
@@ -101,7 +101,7 @@ fn keeps_the_successor_when_the_replaced_voter_returns() {
     // The other voters restart from snapshots.
     world.kill(id, false);
     for other in (1..=3).filter(|other| *other != id) {
-        world.with(other, |core, _| core.snapshot());
+        world.with(other, |core, _| core.request_snapshot());
         world.run(100);
         world.kill(other, false);
         world.start(other);

@@ -67,7 +67,7 @@ fn keeps_metadata_of_log_dir_after_restart() {
     node.create("orders", 3);
     node.create("payments", 1);
     let before = node.image();
-    node.running.handle.snapshot().expect("queued");
+    node.running.handle.request_snapshot().expect("queued");
     node.create("after-the-snapshot", 1);
     node.running.stop();
     drop(logs);
@@ -179,7 +179,7 @@ fn restores_lost_files_from_rafts_log() {
                 node.create(&format!("topic-{round}-{topic}"), 1);
                 // The second snapshot replaces the first one, and the log before it.
                 if round == 0 && topic < 2 {
-                    node.running.handle.snapshot().expect("queued");
+                    node.running.handle.request_snapshot().expect("queued");
                 }
             }
             assert_eq!(node.image().topics.len(), 20 * (round + 1), "loss {number}");
@@ -203,7 +203,7 @@ fn single_voter_continues_when_store_is_corrupt() {
     let (logs, node) = start(dir);
     node.join(-1);
     node.create("orders", 3);
-    node.running.handle.snapshot().expect("queued");
+    node.running.handle.request_snapshot().expect("queued");
     node.create("payments", 1);
     let before = node.image();
     node.running.stop();

@@ -205,7 +205,7 @@ fn divides_large_decisions_that_are_divisible() {
     let node = setup.start(disk.clone(), |_| {});
     node.join(-1);
     assert_eq!(node.image().security.acls.len(), 900);
-    node.running.handle.snapshot().expect("accepted");
+    node.running.handle.request_snapshot().expect("accepted");
     node.running.stop();
     let log = disk.0.lock().expect("no panic").clone();
     let largest = log.batches().iter().map(|batch| batch.payload().len()).max();

@@ -71,18 +71,18 @@ impl ClassicGroup {
     pub(crate) fn check_timers(&self, timers: &ottla_state_machine::TimerQueue<crate::Timer>) {
         use crate::ClassicTimer;
 
-        let waits = |timer| timers.get(&timer).is_some();
+        let is_set = |timer| timers.get(&timer).is_some();
         match self.state {
             ClassicGroupState::Empty | ClassicGroupState::Stable => {}
             ClassicGroupState::PreparingRebalance => {
-                assert!(waits(self.timer(ClassicTimer::Join)), "the join phase has a deadline");
+                assert!(is_set(self.timer(ClassicTimer::Join)), "the join phase has a deadline");
             }
             ClassicGroupState::CompletingRebalance => {
-                assert!(waits(self.timer(ClassicTimer::Sync)), "the sync phase has a deadline");
+                assert!(is_set(self.timer(ClassicTimer::Sync)), "the sync phase has a deadline");
             }
         }
         for member in self.members.values() {
-            let session = waits(self.timer(ClassicTimer::Session(member.id.clone())));
+            let session = is_set(self.timer(ClassicTimer::Session(member.id.clone())));
             assert!(
                 session || member.may_skip_heartbeats(),
                 "a member without a waiting request has a session"
@@ -90,7 +90,7 @@ impl ClassicGroup {
         }
         for id in &self.pending_member_ids {
             assert!(
-                waits(self.timer(ClassicTimer::Session(id.clone()))),
+                is_set(self.timer(ClassicTimer::Session(id.clone()))),
                 "an id that was handed out expires"
             );
         }

@@ -11,23 +11,28 @@ use crate::{ClassicGroupState, ClassicTimer, GroupResponse, JoinGroup, JoinResul
 
 impl ClassicGroup {
     /// Handles a JoinGroup. The caller has checked the limits of the session timeout.
-    pub(crate) fn join(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, join: JoinGroup) {
-        if !self.has_room_for(&join.member_id, turn.config.max_size) {
-            self.remove_refused_member(turn, &join.member_id);
-            turn.refuse_join(from, &Arc::from(""), ErrorCode::GROUP_MAX_SIZE_REACHED);
+    pub(crate) fn join(
+        &mut self,
+        context: &mut DecisionContext<'_, '_>,
+        from: RequestToken,
+        join: JoinGroup,
+    ) {
+        if !self.has_capacity_for(&join.member_id, context.config.max_size) {
+            self.remove_refused_member(context, &join.member_id);
+            context.refuse_join(from, &Arc::from(""), ErrorCode::GROUP_MAX_SIZE_REACHED);
         } else if !self.supports(&join.protocol_type, &join.protocols) {
-            turn.refuse_join(from, &join.member_id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+            context.refuse_join(from, &join.member_id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         } else if !join.is_encodable() {
-            turn.refuse_join(from, &join.member_id, ErrorCode::UNKNOWN_SERVER_ERROR);
+            context.refuse_join(from, &join.member_id, ErrorCode::UNKNOWN_SERVER_ERROR);
         } else if join.member_id.is_empty() {
-            self.join_without_id(turn, from, join);
+            self.join_without_id(context, from, join);
         } else if self.pending_member_ids.contains(&join.member_id) && join.group_instance_id.is_none() {
             let member_id = join.member_id.clone();
-            self.add_member(turn, from, member_id, join);
+            self.add_member(context, from, member_id, join);
         } else {
             match self.validate_member(&join.member_id, join.group_instance_id.as_ref()) {
-                Ok(()) => self.join_again(turn, from, join),
-                Err(error) => turn.refuse_join(from, &join.member_id, error),
+                Ok(()) => self.join_again(context, from, join),
+                Err(error) => context.refuse_join(from, &join.member_id, error),
             }
         }
     }
@@ -36,7 +41,7 @@ impl ClassicGroup {
     ///
     /// During the join phase, only the members that have already rejoined count. If the group is over the
     /// limit, it therefore shrinks by refusing the members that rejoin last.
-    fn has_room_for(&self, member_id: &str, max_size: usize) -> bool {
+    fn has_capacity_for(&self, member_id: &str, max_size: usize) -> bool {
         match self.state {
             ClassicGroupState::Empty => true,
             ClassicGroupState::PreparingRebalance => {
@@ -49,37 +54,42 @@ impl ClassicGroup {
         }
     }
 
-    fn remove_refused_member(&mut self, turn: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
-        self.remove(turn, member_id);
-        self.complete_join_if_all_joined(turn);
+    fn remove_refused_member(&mut self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
+        self.remove(context, member_id);
+        self.complete_join_if_all_joined(context);
     }
 
     /// Handles a JoinGroup without a member id. A static member is added, or replaces its predecessor. A
     /// dynamic member is first only given an id, if its client supports that.
-    fn join_without_id(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, join: JoinGroup) {
+    fn join_without_id(
+        &mut self,
+        context: &mut DecisionContext<'_, '_>,
+        from: RequestToken,
+        join: JoinGroup,
+    ) {
         let Some(instance_id) = join.group_instance_id.clone() else {
-            let member_id = turn.new_member_id(&join.client_id);
+            let member_id = context.new_member_id(&join.client_id);
             if !join.requires_known_member_id {
-                return self.add_member(turn, from, member_id, join);
+                return self.add_member(context, from, member_id, join);
             }
             // KIP-394: only hand out an id for now. If the client never receives this response, it leaves
             // behind an unused id instead of a member.
-            let session_end = turn.after(join.session_timeout_ms.into());
-            turn.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), session_end);
-            turn.refuse_join(from, &member_id, ErrorCode::MEMBER_ID_REQUIRED);
+            let session_end = context.after(join.session_timeout_ms.into());
+            context.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), session_end);
+            context.refuse_join(from, &member_id, ErrorCode::MEMBER_ID_REQUIRED);
             self.pending_member_ids.insert(member_id);
             return;
         };
-        let member_id = turn.new_member_id(&instance_id);
+        let member_id = context.new_member_id(&instance_id);
         match self.static_members.get(&instance_id).cloned() {
-            Some(old_id) => self.replace_static(turn, from, &old_id, member_id, join),
-            None => self.add_member(turn, from, member_id, join),
+            Some(old_id) => self.replace_static(context, from, &old_id, member_id, join),
+            None => self.add_member(context, from, member_id, join),
         }
     }
 
     fn add_member(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         from: RequestToken,
         member_id: Arc<str>,
         join: JoinGroup,
@@ -93,49 +103,51 @@ impl ClassicGroup {
         let reason = "a new member joins";
         // A new member sends no heartbeats until its JoinGroup completes. This timer removes the member if
         // its client goes away in the meantime.
-        let join_deadline = turn.after(turn.config.new_member_join_timeout_ms.into());
-        turn.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), join_deadline);
+        let join_deadline = context.after(context.config.new_member_join_timeout_ms.into());
+        context.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), join_deadline);
         self.insert(Member::joining(member_id, join, from));
-        self.rebalance(turn, reason);
+        self.rebalance(context, reason);
     }
 
     /// Handles the JoinGroup of a known member.
-    fn join_again(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, join: JoinGroup) {
+    fn join_again(&mut self, context: &mut DecisionContext<'_, '_>, from: RequestToken, join: JoinGroup) {
         let member = &self.members[&join.member_id];
         let changed = member.protocols != join.protocols;
         match self.state {
-            ClassicGroupState::PreparingRebalance => self.rejoin_with_changes(turn, from, join),
+            ClassicGroupState::PreparingRebalance => self.rejoin_with_changes(context, from, join),
             // The member is retrying a JoinGroup whose response was lost.
             ClassicGroupState::CompletingRebalance if !changed => {
-                self.answer_generation(turn, from, &join.member_id)
+                self.answer_generation(context, from, &join.member_id)
             }
-            ClassicGroupState::CompletingRebalance => self.rejoin_with_changes(turn, from, join),
+            ClassicGroupState::CompletingRebalance => self.rejoin_with_changes(context, from, join),
             // The leader joins again to trigger a rebalance, for example because the topic has new
             // partitions.
             ClassicGroupState::Stable if changed || self.is_leader(&join.member_id) => {
-                self.rejoin_with_changes(turn, from, join)
+                self.rejoin_with_changes(context, from, join)
             }
-            ClassicGroupState::Stable => self.answer_generation(turn, from, &join.member_id),
-            ClassicGroupState::Empty => turn.refuse_join(from, &join.member_id, ErrorCode::UNKNOWN_MEMBER_ID),
+            ClassicGroupState::Stable => self.answer_generation(context, from, &join.member_id),
+            ClassicGroupState::Empty => {
+                context.refuse_join(from, &join.member_id, ErrorCode::UNKNOWN_MEMBER_ID)
+            }
         }
     }
 
     fn rejoin_with_changes(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         from: RequestToken,
         join: JoinGroup,
     ) {
         let member_id = join.member_id.clone();
-        self.update_member(turn, &member_id, from, join);
-        self.rebalance(turn, "a member joins again");
+        self.update_member(context, &member_id, from, join);
+        self.rebalance(context, "a member joins again");
     }
 
     /// Stores the protocols and timeouts of a new JoinGroup. If an older JoinGroup of this member is still
     /// pending, the older one fails.
     pub(super) fn update_member(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         id: &Arc<str>,
         from: RequestToken,
         join: JoinGroup,
@@ -146,22 +158,22 @@ impl ClassicGroup {
         member.rebalance_timeout_ms = join.rebalance_timeout_ms;
         member.session_timeout_ms = join.session_timeout_ms;
         match member.join.replace(from) {
-            Some(older) => turn.refuse_join(older, id, ErrorCode::REBALANCE_IN_PROGRESS),
+            Some(older) => context.refuse_join(older, id, ErrorCode::REBALANCE_IN_PROGRESS),
             None => self.joining += 1,
         }
         // Subtract the old protocols from the counts, and add the new ones.
-        self.count_offers(&before, false);
-        self.count_offers(&now, true);
+        self.update_protocol_support(&before, false);
+        self.update_protocol_support(&now, true);
     }
 
     /// Responds to a JoinGroup with the current generation.
     pub(super) fn answer_generation(
         &self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         to: RequestToken,
         member_id: &Arc<str>,
     ) {
-        turn.answer(to, GroupResponse::Join(self.generation_for(member_id)));
+        context.respond(to, GroupResponse::Join(self.generation_for(member_id)));
     }
 
     /// Returns the JoinGroup response for the current generation. Only the leader gets the list of members,

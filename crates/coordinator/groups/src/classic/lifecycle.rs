@@ -15,17 +15,17 @@ impl ClassicGroup {
     }
 
     /// Starts a rebalance without these members.
-    pub(crate) fn rebalance_without(&mut self, turn: &mut DecisionContext<'_, '_>, members: &[Arc<str>]) {
+    pub(crate) fn rebalance_without(&mut self, context: &mut DecisionContext<'_, '_>, members: &[Arc<str>]) {
         for member_id in members {
-            self.remove(turn, member_id);
+            self.remove(context, member_id);
         }
-        self.rebalance(turn, "the group has changed to the classic protocol");
+        self.rebalance(context, "the group has changed to the classic protocol");
     }
 
     /// Starts the session timers of all members, and the timer of the current rebalance phase.
-    pub(crate) fn start_timers(&self, turn: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn start_timers(&self, context: &mut DecisionContext<'_, '_>) {
         for member_id in self.members.keys() {
-            self.restart_session(turn, member_id);
+            self.restart_session(context, member_id);
         }
         let phase = match self.state {
             ClassicGroupState::PreparingRebalance => ClassicTimer::Join,
@@ -34,7 +34,7 @@ impl ClassicGroup {
             }
             _ => return,
         };
-        turn.timers.set(self.timer(phase), turn.after(self.rebalance_timeout_ms()));
+        context.timers.set(self.timer(phase), context.after(self.rebalance_timeout_ms()));
     }
 
     pub(crate) fn cancel_timers(&self, timers: &mut TimerQueue<Timer>) {
@@ -47,26 +47,26 @@ impl ClassicGroup {
 
     /// Cancels all timers, and fails pending requests with `REBALANCE_IN_PROGRESS` so that their members
     /// rejoin.
-    pub(crate) fn stop(&mut self, turn: &mut DecisionContext<'_, '_>) {
-        self.cancel_timers(turn.timers);
+    pub(crate) fn stop(&mut self, context: &mut DecisionContext<'_, '_>) {
+        self.cancel_timers(context.timers);
         self.pending_member_ids.clear();
         self.joining = 0;
         for member in self.members.values_mut() {
             if let Some(waiting) = mem::take(&mut member.join) {
-                turn.refuse_join(waiting, &member.id, ErrorCode::REBALANCE_IN_PROGRESS);
+                context.refuse_join(waiting, &member.id, ErrorCode::REBALANCE_IN_PROGRESS);
             }
             if let Some(waiting) = mem::take(&mut member.sync) {
-                turn.refuse_sync(waiting, ErrorCode::REBALANCE_IN_PROGRESS);
+                context.refuse_sync(waiting, ErrorCode::REBALANCE_IN_PROGRESS);
                 self.pending_syncs.insert(member.id.clone());
             }
         }
     }
 
-    pub(crate) fn on_timer(&mut self, turn: &mut DecisionContext<'_, '_>, timer: &ClassicTimer) {
+    pub(crate) fn on_timer(&mut self, context: &mut DecisionContext<'_, '_>, timer: &ClassicTimer) {
         match timer {
-            ClassicTimer::Session(member_id) => self.on_session_timeout(turn, member_id),
-            ClassicTimer::Join => self.on_join_timeout(turn),
-            ClassicTimer::Sync => self.on_sync_timeout(turn),
+            ClassicTimer::Session(member_id) => self.on_session_timeout(context, member_id),
+            ClassicTimer::Join => self.on_join_timeout(context),
+            ClassicTimer::Sync => self.on_sync_timeout(context),
         }
     }
 }

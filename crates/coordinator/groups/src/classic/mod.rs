@@ -50,7 +50,7 @@ pub(crate) struct ClassicGroup {
     pub(crate) id: Arc<str>,
     pub(crate) state: ClassicGroupState,
     /// The state before the last change.
-    previous: ClassicGroupState,
+    previous_state: ClassicGroupState,
     /// Wall-clock time of the last state change, in milliseconds. `None` for groups that only have offsets,
     /// and for groups loaded from records of an old version.
     pub(crate) state_since_ms: Option<i64>,
@@ -86,7 +86,7 @@ impl ClassicGroup {
         Self {
             id,
             state: ClassicGroupState::Empty,
-            previous: ClassicGroupState::Empty,
+            previous_state: ClassicGroupState::Empty,
             state_since_ms: None,
             generation: 0,
             protocol_type: None,
@@ -118,7 +118,7 @@ impl ClassicGroup {
         }
         if !group.members.is_empty() {
             group.state = ClassicGroupState::Stable;
-            group.previous = ClassicGroupState::Stable;
+            group.previous_state = ClassicGroupState::Stable;
             group.leader = snapshot.leader.clone().filter(|leader| group.members.contains_key(leader));
             group.leader = group.leader.or_else(|| group.members.keys().next().cloned());
         }
@@ -128,7 +128,7 @@ impl ClassicGroup {
 
     /// Returns the state that is written to the group's record.
     pub(crate) fn snapshot(&self) -> GroupSnapshot {
-        let picture = |member: &Member| MemberSnapshot {
+        let to_snapshot = |member: &Member| MemberSnapshot {
             member_id: member.id.clone(),
             group_instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
@@ -144,7 +144,7 @@ impl ClassicGroup {
             protocol: self.protocol.clone(),
             leader: self.leader.clone(),
             state_since_ms: self.state_since_ms,
-            members: self.members.values().map(picture).collect(),
+            members: self.members.values().map(to_snapshot).collect(),
         }
     }
 
@@ -198,12 +198,12 @@ impl ClassicGroup {
 
     /// Returns all members for the leader's JoinGroup response.
     fn members_for_leader(&self) -> Vec<JoinedMember> {
-        let tell = |member: &Member| JoinedMember {
+        let to_joined_member = |member: &Member| JoinedMember {
             member_id: member.id.clone(),
             group_instance_id: member.instance_id.clone(),
             metadata: self.subscription(member),
         };
-        self.members.values().map(tell).collect()
+        self.members.values().map(to_joined_member).collect()
     }
 
     /// Checks that `member_id` is a member. With an instance id, `member_id` must be the current member of
@@ -253,7 +253,7 @@ impl ClassicGroup {
 
     /// Adds a member. The first member becomes the leader.
     fn insert(&mut self, member: Member) {
-        self.count_offers(&member.protocols, true);
+        self.update_protocol_support(&member.protocols, true);
         self.joining += usize::from(member.join.is_some());
         self.pending_member_ids.remove(&member.id);
         if let Some(instance_id) = &member.instance_id {
@@ -268,7 +268,7 @@ impl ClassicGroup {
         self.pending_member_ids.remove(member_id);
         self.pending_syncs.remove(member_id);
         let member = self.members.remove(member_id)?;
-        self.count_offers(&member.protocols, false);
+        self.update_protocol_support(&member.protocols, false);
         self.joining -= usize::from(member.join.is_some());
         if let Some(instance_id) = &member.instance_id
             && self.static_members.get(instance_id) == Some(&member.id)
@@ -281,13 +281,13 @@ impl ClassicGroup {
         Some(member)
     }
 
-    /// Updates `protocol_support` for a member with these protocols: adds the member if `more` is true, and
-    /// subtracts it otherwise. A protocol that is listed twice counts once.
-    fn count_offers(&mut self, protocols: &[Protocol], more: bool) {
+    /// Updates `protocol_support` for a member with these protocols: adds the member if `is_added` is true,
+    /// and subtracts it otherwise. A protocol that is listed twice counts once.
+    fn update_protocol_support(&mut self, protocols: &[Protocol], is_added: bool) {
         let distinct: BTreeSet<&Arc<str>> = protocols.iter().map(|protocol| &protocol.name).collect_tree();
         for name in distinct {
             let count = self.protocol_support.entry(name.clone()).or_default();
-            *count = if more { *count + 1 } else { count.saturating_sub(1) };
+            *count = if is_added { *count + 1 } else { count.saturating_sub(1) };
             if *count == 0 {
                 self.protocol_support.remove(name);
             }
@@ -295,7 +295,7 @@ impl ClassicGroup {
     }
 
     fn enter(&mut self, state: ClassicGroupState, wall_ms: i64) {
-        self.previous = self.state;
+        self.previous_state = self.state;
         self.state = state;
         self.state_since_ms = Some(wall_ms);
     }

@@ -23,56 +23,56 @@ pub(super) struct InitialDelay {
 
 impl ClassicGroup {
     /// Starts a rebalance after a change that needs a new generation.
-    pub(super) fn rebalance(&mut self, turn: &mut DecisionContext<'_, '_>, reason: &str) {
+    pub(super) fn rebalance(&mut self, context: &mut DecisionContext<'_, '_>, reason: &str) {
         match self.state {
-            ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(turn),
+            ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(context),
             ClassicGroupState::Empty | ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
-                self.prepare(turn, reason)
+                self.prepare(context, reason)
             }
         }
     }
 
     /// Starts the join phase.
-    pub(super) fn prepare(&mut self, turn: &mut DecisionContext<'_, '_>, reason: &str) {
-        turn.log_lines.push(format!(
+    pub(super) fn prepare(&mut self, context: &mut DecisionContext<'_, '_>, reason: &str) {
+        context.log_lines.push(format!(
             "Preparing to rebalance group {} in state {} with old generation {} (reason: {reason})",
             self.id,
             self.state.name(),
             self.generation
         ));
         if self.state == ClassicGroupState::CompletingRebalance {
-            self.fail_syncs(turn, ErrorCode::REBALANCE_IN_PROGRESS);
+            self.fail_syncs(context, ErrorCode::REBALANCE_IN_PROGRESS);
         }
-        turn.timers.cancel(&self.timer(ClassicTimer::Sync));
+        context.timers.cancel(&self.timer(ClassicTimer::Sync));
         let initial = self.state == ClassicGroupState::Empty;
-        self.enter(ClassicGroupState::PreparingRebalance, turn.wall_ms());
+        self.enter(ClassicGroupState::PreparingRebalance, context.wall_ms());
         if initial {
-            let delay_ms = i64::from(turn.config.initial_rebalance_delay_ms);
+            let delay_ms = i64::from(context.config.initial_rebalance_delay_ms);
             let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
             self.initial_delay =
                 Some(InitialDelay { round_ms: delay_ms, remaining_ms, member_joined: false });
-            turn.timers.set(self.timer(ClassicTimer::Join), turn.after(delay_ms));
+            context.timers.set(self.timer(ClassicTimer::Join), context.after(delay_ms));
         } else if self.all_have_joined() || self.members.is_empty() {
             // A group without members does not wait for clients that only got a member id.
-            self.complete_join(turn);
+            self.complete_join(context);
         } else {
-            self.wait_for_joins(turn);
+            self.wait_for_joins(context);
         }
     }
 
     /// Ends the join phase when all known members have joined. The initial delay of an empty group is not cut
     /// short.
-    pub(super) fn complete_join_if_all_joined(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    pub(super) fn complete_join_if_all_joined(&mut self, context: &mut DecisionContext<'_, '_>) {
         if self.state == ClassicGroupState::PreparingRebalance
             && self.initial_delay.is_none()
             && self.all_have_joined()
         {
-            self.complete_join(turn);
+            self.complete_join(context);
         }
     }
 
     /// Handles the timeout of the join phase.
-    pub(crate) fn on_join_timeout(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn on_join_timeout(&mut self, context: &mut DecisionContext<'_, '_>) {
         if self.state != ClassicGroupState::PreparingRebalance {
             return;
         }
@@ -80,29 +80,29 @@ impl ClassicGroup {
             && delay.member_joined
             && delay.remaining_ms > 0
         {
-            let next_ms = i64::from(turn.config.initial_rebalance_delay_ms).min(delay.remaining_ms);
+            let next_ms = i64::from(context.config.initial_rebalance_delay_ms).min(delay.remaining_ms);
             delay.remaining_ms = (delay.remaining_ms - delay.round_ms).max(0);
             delay.round_ms = next_ms;
             delay.member_joined = false;
-            turn.timers.set(self.timer(ClassicTimer::Join), turn.after(next_ms));
+            context.timers.set(self.timer(ClassicTimer::Join), context.after(next_ms));
             return;
         }
-        self.complete_join(turn);
+        self.complete_join(context);
     }
 
-    fn wait_for_joins(&mut self, turn: &mut DecisionContext<'_, '_>) {
-        turn.timers.set(self.timer(ClassicTimer::Join), turn.after(self.rebalance_timeout_ms()));
+    fn wait_for_joins(&mut self, context: &mut DecisionContext<'_, '_>) {
+        context.timers.set(self.timer(ClassicTimer::Join), context.after(self.rebalance_timeout_ms()));
     }
 
     /// Ends the join phase with a new generation. Removes members that have not joined, except static ones.
-    fn complete_join(&mut self, turn: &mut DecisionContext<'_, '_>) {
-        turn.timers.cancel(&self.timer(ClassicTimer::Join));
+    fn complete_join(&mut self, context: &mut DecisionContext<'_, '_>) {
+        context.timers.cancel(&self.timer(ClassicTimer::Join));
         self.initial_delay = None;
-        self.drop_absent(turn);
+        self.drop_absent(context);
         if !self.members.is_empty() && !self.elect_joined_leader() {
             // Only static members are left, and none of them has rejoined. Keep waiting until one rejoins or
             // their sessions expire.
-            return self.wait_for_joins(turn);
+            return self.wait_for_joins(context);
         }
         self.generation = self.generation.wrapping_add(1).max(0);
         self.pending_syncs.clear();
@@ -110,28 +110,31 @@ impl ClassicGroup {
         self.protocol = self.choose_protocol();
         self.subscribed = self.read_subscriptions();
         if self.members.is_empty() {
-            self.enter(ClassicGroupState::Empty, turn.wall_ms());
-            turn.log_lines
+            self.enter(ClassicGroupState::Empty, context.wall_ms());
+            context
+                .log_lines
                 .push(format!("Group {} with generation {} is now empty", self.id, self.generation));
-            turn.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
+            context.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
             return;
         }
-        self.enter(ClassicGroupState::CompletingRebalance, turn.wall_ms());
+        self.enter(ClassicGroupState::CompletingRebalance, context.wall_ms());
         let id = &self.id;
         let generation = self.generation;
         let members = self.members.len();
-        turn.log_lines.push(format!("Stabilized group {id} generation {generation} with {members} members"));
-        self.answer_joins(turn);
-        turn.timers.set(self.timer(ClassicTimer::Sync), turn.after(self.rebalance_timeout_ms()));
+        context
+            .log_lines
+            .push(format!("Stabilized group {id} generation {generation} with {members} members"));
+        self.answer_joins(context);
+        context.timers.set(self.timer(ClassicTimer::Sync), context.after(self.rebalance_timeout_ms()));
     }
 
     /// Removes the dynamic members that have not rejoined.
-    fn drop_absent(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    fn drop_absent(&mut self, context: &mut DecisionContext<'_, '_>) {
         let absent = |member: &&super::Member| member.join.is_none() && !member.is_static();
         let absent: Vec<Arc<str>> =
             self.members.values().filter(absent).map(|member| member.id.clone()).collect();
         for member_id in absent {
-            self.remove(turn, &member_id);
+            self.remove(context, &member_id);
         }
     }
 
@@ -147,40 +150,40 @@ impl ClassicGroup {
 
     /// Responds to all pending JoinGroup requests, restarts the sessions, and expects a SyncGroup from each
     /// member.
-    fn answer_joins(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    fn answer_joins(&mut self, context: &mut DecisionContext<'_, '_>) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             let member = self.members.get_mut(&id).expect("nobody leaves while joins are answered");
             member.is_new = false;
             if let Some(waiting) = member.join.take() {
                 self.joining -= 1;
-                self.answer_generation(turn, waiting, &id);
+                self.answer_generation(context, waiting, &id);
             }
-            self.restart_session(turn, &id);
+            self.restart_session(context, &id);
             self.pending_syncs.insert(id);
         }
     }
 
     /// Removes a member with its timer, and fails its waiting requests.
-    pub(super) fn remove(&mut self, turn: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
-        turn.timers.cancel(&self.timer(ClassicTimer::Session(member_id.clone())));
+    pub(super) fn remove(&mut self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
+        context.timers.cancel(&self.timer(ClassicTimer::Session(member_id.clone())));
         let Some(member) = self.take(member_id) else { return };
-        self.fail_requests(turn, member.join, member.sync);
+        self.fail_requests(context, member.join, member.sync);
     }
 
     /// Fails the pending requests of a removed member with `UNKNOWN_MEMBER_ID`, so that it rejoins without a
     /// member id.
     fn fail_requests(
         &self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         join: Option<RequestToken>,
         sync: Option<RequestToken>,
     ) {
         if let Some(waiting) = join {
-            turn.refuse_join(waiting, &Arc::from(""), ErrorCode::UNKNOWN_MEMBER_ID);
+            context.refuse_join(waiting, &Arc::from(""), ErrorCode::UNKNOWN_MEMBER_ID);
         }
         if let Some(waiting) = sync {
-            turn.answer(
+            context.respond(
                 waiting,
                 GroupResponse::Sync(crate::SyncResult::refusal(ErrorCode::UNKNOWN_MEMBER_ID)),
             );
@@ -188,9 +191,9 @@ impl ClassicGroup {
     }
 
     /// Starts a rebalance if a loaded group is larger than `group.max.size`.
-    pub(crate) fn shrink_if_too_large(&mut self, turn: &mut DecisionContext<'_, '_>) {
-        if self.members.len() > turn.config.max_size {
-            self.rebalance(turn, "the group is larger than group.max.size");
+    pub(crate) fn shrink_if_too_large(&mut self, context: &mut DecisionContext<'_, '_>) {
+        if self.members.len() > context.config.max_size {
+            self.rebalance(context, "the group is larger than group.max.size");
         }
     }
 }

@@ -14,7 +14,7 @@ impl ClassicGroup {
     /// Handles a heartbeat. The returned code tells the member whether it must rejoin.
     pub(crate) fn heartbeat(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         heartbeat: &Heartbeat,
     ) -> ErrorCode {
         if let Err(error) = self.validate_member(&heartbeat.member_id, heartbeat.group_instance_id.as_ref()) {
@@ -23,7 +23,7 @@ impl ClassicGroup {
         if heartbeat.generation_id != self.generation {
             return ErrorCode::ILLEGAL_GENERATION;
         }
-        self.restart_session(turn, &heartbeat.member_id);
+        self.restart_session(context, &heartbeat.member_id);
         match self.state {
             ClassicGroupState::PreparingRebalance => ErrorCode::REBALANCE_IN_PROGRESS,
             // Members already send heartbeats while they wait for their assignments.
@@ -32,35 +32,35 @@ impl ClassicGroup {
         }
     }
 
-    pub(super) fn restart_session(&self, turn: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
+    pub(super) fn restart_session(&self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
         let session_ms = i64::from(self.members[member_id].session_timeout_ms);
-        turn.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), turn.after(session_ms));
+        context.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), context.after(session_ms));
     }
 
     /// Removes a member whose session timed out, or a handed-out id that was not used.
-    pub(crate) fn on_session_timeout(&mut self, turn: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
+    pub(crate) fn on_session_timeout(&mut self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
         if self.pending_member_ids.remove(member_id) {
-            return self.complete_join_if_all_joined(turn);
+            return self.complete_join_if_all_joined(context);
         }
         if self.members.get(member_id).is_some_and(|member| !member.may_skip_heartbeats()) {
-            turn.log_lines.push(format!(
+            context.log_lines.push(format!(
                 "Member {member_id} in group {} has failed, removing it from the group",
                 self.id
             ));
-            self.remove(turn, member_id);
-            self.rebalance_after_leave(turn);
+            self.remove(context, member_id);
+            self.rebalance_after_leave(context);
         }
     }
 
     /// Removes members that leave, or static members that an operator names by instance id.
     pub(crate) fn leave(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         members: Vec<LeavingMember>,
     ) -> Vec<LeftMember> {
         let mut left = Vec::with_capacity(members.len());
         for leaving in members {
-            let error = self.leave_one(turn, &leaving);
+            let error = self.leave_one(context, &leaving);
             left.push(LeftMember {
                 member_id: leaving.member_id,
                 group_instance_id: leaving.group_instance_id,
@@ -68,13 +68,13 @@ impl ClassicGroup {
             });
         }
         if left.iter().any(|member| member.error == ErrorCode::NONE) {
-            self.rebalance_after_leave(turn);
+            self.rebalance_after_leave(context);
         }
         left
     }
 
     /// Removes one member or pending member id, without starting a rebalance.
-    fn leave_one(&mut self, turn: &mut DecisionContext<'_, '_>, leaving: &LeavingMember) -> ErrorCode {
+    fn leave_one(&mut self, context: &mut DecisionContext<'_, '_>, leaving: &LeavingMember) -> ErrorCode {
         let member_id = if leaving.member_id.is_empty() {
             let known =
                 leaving.group_instance_id.as_ref().and_then(|instance| self.static_members.get(instance));
@@ -88,16 +88,16 @@ impl ClassicGroup {
         {
             return error;
         }
-        self.remove(turn, &member_id);
+        self.remove(context, &member_id);
         ErrorCode::NONE
     }
 
-    fn rebalance_after_leave(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    fn rebalance_after_leave(&mut self, context: &mut DecisionContext<'_, '_>) {
         match self.state {
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-                self.prepare(turn, "a member left")
+                self.prepare(context, "a member left")
             }
-            ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(turn),
+            ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(context),
             ClassicGroupState::Empty => {}
         }
     }
@@ -130,13 +130,13 @@ impl ClassicGroup {
     /// Restarts the session of a member that commits, as a heartbeat does.
     pub(crate) fn restart_session_after_commit(
         &self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         member_id: &Arc<str>,
     ) {
         if matches!(self.state, ClassicGroupState::Stable | ClassicGroupState::PreparingRebalance)
             && self.members.contains_key(member_id)
         {
-            self.restart_session(turn, member_id);
+            self.restart_session(context, member_id);
         }
     }
 }

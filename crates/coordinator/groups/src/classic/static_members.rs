@@ -15,7 +15,7 @@ use crate::{ClassicGroupState, ClassicTimer, GroupResponse, JoinGroup, Record, t
 #[derive(Clone, Debug)]
 pub(super) struct ReplacedStaticMember {
     member: Member,
-    led: bool,
+    was_leader: bool,
     had_to_sync: bool,
     new_id: Arc<str>,
 }
@@ -24,18 +24,18 @@ impl ClassicGroup {
     /// Replaces the member `old_id` by `new_id`, which has the same instance id.
     pub(super) fn replace_static(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         from: RequestToken,
         old_id: &Arc<str>,
         new_id: Arc<str>,
         join: JoinGroup,
     ) {
-        let led_before = self.leader();
-        let replaced = self.replaced(old_id, &new_id);
+        let previous_leader = self.leader();
+        let replaced = self.capture_for_rollback(old_id, &new_id);
         let may_skip = join.supports_skipping_assignment;
-        self.rename_static(turn, old_id, &new_id);
-        self.update_member(turn, &new_id, from, join);
-        self.restart_session(turn, &new_id);
+        self.rename_static(context, old_id, &new_id);
+        self.update_member(context, &new_id, from, join);
+        self.restart_session(context, &new_id);
         match self.state {
             ClassicGroupState::Stable if self.protocol == self.choose_protocol() => {
                 self.replaced = replaced;
@@ -43,16 +43,16 @@ impl ClassicGroup {
                     // The group's record from the downgrade had no subscription for this member.
                     self.subscribed = self.read_subscriptions();
                 }
-                self.resume_static(turn, from, &new_id, &led_before, may_skip);
+                self.resume_static(context, from, &new_id, &previous_leader, may_skip);
             }
             ClassicGroupState::Stable => {
-                self.rebalance(turn, "a static member rejoined with other protocols")
+                self.rebalance(context, "a static member rejoined with other protocols")
             }
             // The leader may be computing an assignment with the old id, so the rebalance starts again.
             ClassicGroupState::CompletingRebalance => {
-                self.prepare(turn, "a static member rejoined during the sync phase")
+                self.prepare(context, "a static member rejoined during the sync phase")
             }
-            ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(turn),
+            ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(context),
             ClassicGroupState::Empty => unreachable!("an empty group has no members, static or not"),
         }
     }
@@ -61,33 +61,33 @@ impl ClassicGroup {
     /// affected.
     fn resume_static(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         from: RequestToken,
         new_id: &Arc<str>,
-        led_before: &Arc<str>,
+        previous_leader: &Arc<str>,
         may_skip: bool,
     ) {
         let member = self.members.get_mut(new_id).expect("the member has just been renamed");
         member.join = None;
         self.joining -= 1;
-        let mut answer = self.generation_for(new_id);
+        let mut response = self.generation_for(new_id);
         if !may_skip {
             // An old client cannot be told to skip the assignment (KIP-814). Naming the old leader id makes
             // it act as a follower, which only fetches its existing assignment.
-            answer.leader = led_before.clone();
+            response.leader = previous_leader.clone();
         } else if self.is_leader(new_id) {
-            answer.skip_assignment = true;
-            answer.members = self.members_for_leader();
+            response.skip_assignment = true;
+            response.members = self.members_for_leader();
         }
-        turn.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
-        turn.answer(from, GroupResponse::Join(answer));
+        context.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
+        context.respond(from, GroupResponse::Join(response));
     }
 
     /// Captures the state of the member `old_id`, for a rollback.
-    fn replaced(&self, old_id: &Arc<str>, new_id: &Arc<str>) -> Option<ReplacedStaticMember> {
+    fn capture_for_rollback(&self, old_id: &Arc<str>, new_id: &Arc<str>) -> Option<ReplacedStaticMember> {
         Some(ReplacedStaticMember {
             member: self.members.get(old_id)?.clone(),
-            led: self.is_leader(old_id),
+            was_leader: self.is_leader(old_id),
             had_to_sync: self.pending_syncs.contains(old_id),
             new_id: new_id.clone(),
         })
@@ -101,52 +101,52 @@ impl ClassicGroup {
 
     /// Undoes the change whose record the log refused: restores the old state of a replaced static member, or
     /// cancels the new generation.
-    pub(crate) fn on_record_refused(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn on_record_refused(&mut self, context: &mut DecisionContext<'_, '_>) {
         match self.replaced.take() {
-            Some(former) => self.restore_replaced(turn, former),
-            None => self.cancel_generation(turn),
+            Some(former) => self.restore_replaced(context, former),
+            None => self.cancel_generation(context),
         }
     }
 
     /// Removes the member with the new id, and puts the replaced member back.
-    fn restore_replaced(&mut self, turn: &mut DecisionContext<'_, '_>, former: ReplacedStaticMember) {
+    fn restore_replaced(&mut self, context: &mut DecisionContext<'_, '_>, former: ReplacedStaticMember) {
         let id = former.member.id.clone();
         // The error response must not contain the new member id, which no longer exists.
-        for (_, answer) in &mut turn.answers {
-            if let GroupResponse::Join(join) = answer
+        for (_, response) in &mut context.responses {
+            if let GroupResponse::Join(join) = response
                 && join.member_id == former.new_id
             {
                 join.member_id = Arc::from("");
             }
         }
         self.take(&former.new_id);
-        turn.timers.cancel(&self.timer(ClassicTimer::Session(former.new_id)));
+        context.timers.cancel(&self.timer(ClassicTimer::Session(former.new_id)));
         self.insert(former.member);
-        if former.led {
+        if former.was_leader {
             self.leader = Some(id.clone());
         }
         if former.had_to_sync {
             self.pending_syncs.insert(id.clone());
         }
-        self.restart_session(turn, &id);
+        self.restart_session(context, &id);
     }
 
     /// Gives a static member its new member id. Pending requests with the old id fail with
     /// `FENCED_INSTANCE_ID`.
-    fn rename_static(&mut self, turn: &mut DecisionContext<'_, '_>, old_id: &Arc<str>, new_id: &Arc<str>) {
-        let led = self.is_leader(old_id);
+    fn rename_static(&mut self, context: &mut DecisionContext<'_, '_>, old_id: &Arc<str>, new_id: &Arc<str>) {
+        let was_leader = self.is_leader(old_id);
         let mut member = self.take(old_id).expect("an instance id stands for a member");
-        turn.timers.cancel(&self.timer(ClassicTimer::Session(old_id.clone())));
+        context.timers.cancel(&self.timer(ClassicTimer::Session(old_id.clone())));
         if let Some(waiting) = member.join.take() {
-            turn.refuse_join(waiting, old_id, ErrorCode::FENCED_INSTANCE_ID);
+            context.refuse_join(waiting, old_id, ErrorCode::FENCED_INSTANCE_ID);
         }
         if let Some(waiting) = member.sync.take() {
-            turn.refuse_sync(waiting, ErrorCode::FENCED_INSTANCE_ID);
+            context.refuse_sync(waiting, ErrorCode::FENCED_INSTANCE_ID);
         }
         member.id = new_id.clone();
         member.is_new = false;
         self.insert(member);
-        if led {
+        if was_leader {
             self.leader = Some(new_id.clone());
         }
     }

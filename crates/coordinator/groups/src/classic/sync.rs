@@ -13,29 +13,36 @@ use crate::{
 
 impl ClassicGroup {
     /// Handles a SyncGroup. The leader's request carries the assignments of all members.
-    pub(crate) fn sync(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, sync: SyncGroup) {
+    pub(crate) fn sync(
+        &mut self,
+        context: &mut DecisionContext<'_, '_>,
+        from: RequestToken,
+        sync: SyncGroup,
+    ) {
         if let Err(error) = self.validate_sync(&sync) {
-            return turn.refuse_sync(from, error);
+            return context.refuse_sync(from, error);
         }
         match self.state {
-            ClassicGroupState::Empty => turn.refuse_sync(from, ErrorCode::UNKNOWN_MEMBER_ID),
-            ClassicGroupState::PreparingRebalance => turn.refuse_sync(from, ErrorCode::REBALANCE_IN_PROGRESS),
+            ClassicGroupState::Empty => context.refuse_sync(from, ErrorCode::UNKNOWN_MEMBER_ID),
+            ClassicGroupState::PreparingRebalance => {
+                context.refuse_sync(from, ErrorCode::REBALANCE_IN_PROGRESS)
+            }
             ClassicGroupState::CompletingRebalance => {
-                self.mark_synced(turn, &sync.member_id);
+                self.mark_synced(context, &sync.member_id);
                 let member = self.members.get_mut(&sync.member_id).expect("the sync has been validated");
                 if let Some(older) = member.sync.replace(from) {
-                    turn.refuse_sync(older, ErrorCode::REBALANCE_IN_PROGRESS);
+                    context.refuse_sync(older, ErrorCode::REBALANCE_IN_PROGRESS);
                 }
                 if self.is_leader(&sync.member_id) {
-                    self.stabilize(turn, sync.assignments);
+                    self.stabilize(context, sync.assignments);
                 }
             }
             ClassicGroupState::Stable => {
-                self.mark_synced(turn, &sync.member_id);
-                self.answer_assignment(turn, from, &sync.member_id);
+                self.mark_synced(context, &sync.member_id);
+                self.answer_assignment(context, from, &sync.member_id);
                 // The member measures its session from this response and keeps using its partitions for that
                 // long, so the coordinator must not expire it earlier.
-                self.restart_session(turn, &sync.member_id);
+                self.restart_session(context, &sync.member_id);
             }
         }
     }
@@ -46,7 +53,9 @@ impl ClassicGroup {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
         // KIP-559: a member that expects another protocol would misread the assignment.
-        let differs = |said: &Option<Arc<str>>, known: &Option<Arc<str>>| said.is_some() && said != known;
+        let differs = |requested: &Option<Arc<str>>, actual: &Option<Arc<str>>| {
+            requested.is_some() && requested != actual
+        };
         if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol_name, &self.protocol) {
             // After a downgrade, the member may still name its first protocol, which the consumer group
             // confirmed to it. Make it rejoin, because clients treat `INCONSISTENT_GROUP_PROTOCOL` as fatal
@@ -61,81 +70,81 @@ impl ClassicGroup {
 
     /// Makes the group stable with the leader's assignments, writes the group's record, and completes all
     /// pending SyncGroup requests. Members without an assignment get an empty one.
-    fn stabilize(&mut self, turn: &mut DecisionContext<'_, '_>, assignments: Vec<(Arc<str>, Bytes)>) {
+    fn stabilize(&mut self, context: &mut DecisionContext<'_, '_>, assignments: Vec<(Arc<str>, Bytes)>) {
         let mut assignments: HashMap<Arc<str>, Bytes> = assignments.into_iter().collect();
         for member in self.members.values_mut() {
             member.assignment = assignments.remove(&member.id).unwrap_or_default();
         }
-        turn.log_lines.push(format!(
+        context.log_lines.push(format!(
             "Assignment received from leader {} for group {} for generation {}; the group has {} members",
             self.leader(),
             self.id,
             self.generation,
             self.members.len()
         ));
-        turn.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
-        self.enter(ClassicGroupState::Stable, turn.wall_ms());
+        context.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
+        self.enter(ClassicGroupState::Stable, context.wall_ms());
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             let member = self.members.get_mut(&id).expect("nobody leaves while syncs are answered");
             if let Some(waiting) = member.sync.take() {
-                self.answer_assignment(turn, waiting, &id);
-                self.restart_session(turn, &id);
+                self.answer_assignment(context, waiting, &id);
+                self.restart_session(context, &id);
             }
         }
     }
 
-    fn answer_assignment(&self, turn: &mut DecisionContext<'_, '_>, to: RequestToken, member_id: &str) {
-        let answer = SyncResult {
+    fn answer_assignment(&self, context: &mut DecisionContext<'_, '_>, to: RequestToken, member_id: &str) {
+        let response = SyncResult {
             error: ErrorCode::NONE,
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol.clone(),
             assignment: self.members[member_id].assignment.clone(),
         };
-        turn.answer(to, GroupResponse::Sync(answer));
+        context.respond(to, GroupResponse::Sync(response));
     }
 
-    fn mark_synced(&mut self, turn: &mut DecisionContext<'_, '_>, member_id: &str) {
+    fn mark_synced(&mut self, context: &mut DecisionContext<'_, '_>, member_id: &str) {
         self.pending_syncs.remove(member_id);
         if self.pending_syncs.is_empty() {
-            turn.timers.cancel(&self.timer(ClassicTimer::Sync));
+            context.timers.cancel(&self.timer(ClassicTimer::Sync));
         }
     }
 
     /// Cancels the sync phase: clears all assignments and fails the waiting requests.
-    pub(super) fn fail_syncs(&mut self, turn: &mut DecisionContext<'_, '_>, error: ErrorCode) {
+    pub(super) fn fail_syncs(&mut self, context: &mut DecisionContext<'_, '_>, error: ErrorCode) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             let member = self.members.get_mut(&id).expect("nobody leaves while syncs are answered");
             member.assignment = Bytes::new();
             if let Some(waiting) = member.sync.take() {
-                turn.refuse_sync(waiting, error);
-                self.restart_session(turn, &id);
+                context.refuse_sync(waiting, error);
+                self.restart_session(context, &id);
             }
         }
     }
 
     /// Handles the timeout of the sync phase: removes the members that have not sent SyncGroup, and starts a
     /// rebalance.
-    pub(crate) fn on_sync_timeout(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn on_sync_timeout(&mut self, context: &mut DecisionContext<'_, '_>) {
         if !matches!(self.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable)
             || self.pending_syncs.is_empty()
         {
             return;
         }
         for member_id in std::mem::take(&mut self.pending_syncs) {
-            self.remove(turn, &member_id);
+            self.remove(context, &member_id);
         }
-        self.prepare(turn, "members did not sync in time");
+        self.prepare(context, "members did not sync in time");
     }
 
     /// Cancels a generation whose record the log refused. All members must join again.
-    pub(super) fn cancel_generation(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    pub(super) fn cancel_generation(&mut self, context: &mut DecisionContext<'_, '_>) {
         if self.state == ClassicGroupState::Stable {
             for member in self.members.values_mut() {
                 member.assignment = Bytes::new();
             }
-            self.prepare(turn, "the assignment could not be stored");
+            self.prepare(context, "the assignment could not be stored");
         }
     }
 }

@@ -33,7 +33,7 @@ impl ConsumerGroup {
         // twice counts once.
         let mut counts: HashMap<&str, usize> = protocols.iter().map(|it| (&*it.name, 0)).collect();
         let mut members = 0;
-        for classic in self.profiles.values().filter_map(|profile| profile.details.classic.as_ref()) {
+        for classic in self.member_metadata.values().filter_map(|profile| profile.details.classic.as_ref()) {
             for offer in &classic.protocols {
                 if let Some(count) = counts.get_mut(&*offer.name).filter(|count| **count == members) {
                     *count += 1;
@@ -49,7 +49,7 @@ impl ConsumerGroup {
     /// not wait for other members.
     pub(crate) fn classic_join(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         join: JoinGroup,
         subscription: &ClassicSubscription,
     ) -> Result<JoinResult, ApiError> {
@@ -58,7 +58,7 @@ impl ConsumerGroup {
         let is_static = join.group_instance_id.is_some();
         let prefix = join.group_instance_id.as_ref().unwrap_or(&join.client_id);
         let member = MemberHeartbeat {
-            member_id: if is_new { turn.new_member_id(prefix) } else { join.member_id },
+            member_id: if is_new { context.new_member_id(prefix) } else { join.member_id },
             group_id: join.group_id,
             member_epoch: 0,
             instance_id: join.group_instance_id,
@@ -71,24 +71,24 @@ impl ConsumerGroup {
         if is_static && !is_new {
             self.check_member(id, member.instance_id.as_ref())?;
         }
-        self.prepare_join(turn, &member, JoinProtocol::Classic)?;
+        self.prepare_join(context, &member, JoinProtocol::Classic)?;
         if only_asks_for_id {
             return Ok(JoinResult::refusal(id, ErrorCode::MEMBER_ID_REQUIRED));
         }
         let protocol_name = join.protocols.first().map(|protocol| protocol.name.clone());
         let classic =
             ClassicDetails { session_timeout_ms: join.session_timeout_ms, protocols: join.protocols };
-        let resubscribed = self.subscribe(turn, &member, |details| {
+        let resubscribed = self.subscribe(context, &member, |details| {
             details.topics = subscription.topics.clone();
             details.regex = Arc::default();
             details.classic = Some(Arc::new(classic));
         });
-        self.assign(turn);
-        self.reconcile(turn, id, Some(&subscription.owned), resubscribed);
-        self.restart_session(turn, id);
+        self.assign(context);
+        self.reconcile(context, id, Some(&subscription.owned), resubscribed);
+        self.restart_session(context, id);
         // Restart the rebalance timer, which now limits the wait for the member's SyncGroup.
-        self.cancel_rebalance_timer(turn, id);
-        self.start_rebalance_timer(turn, id);
+        self.cancel_rebalance_timer(context, id);
+        self.start_rebalance_timer(context, id);
         let generation_id = self.current(id).epoch;
         let protocol_type = Some(CONSUMER.into());
         Ok(JoinResult {
@@ -102,7 +102,7 @@ impl ConsumerGroup {
     /// Handles the SyncGroup of a classic member.
     pub(crate) fn classic_sync(
         &self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         sync: SyncGroup,
     ) -> Result<SyncResult, ErrorCode> {
         let SyncGroup { member_id: id, protocol_type, protocol_name, .. } = sync;
@@ -113,25 +113,27 @@ impl ConsumerGroup {
         let current = self.current(&id);
         if protocol_name.as_ref().is_some_and(|name| *name != protocol.name) {
             // Before an upgrade, the classic group may have chosen another of the member's protocols.
-            let offers = self.profiles[&id].details.classic.iter().flat_map(|classic| &classic.protocols);
+            let offers =
+                self.member_metadata[&id].details.classic.iter().flat_map(|classic| &classic.protocols);
             if offers.into_iter().all(|offer| Some(&offer.name) != protocol_name.as_ref()) {
                 return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
             }
         }
         if current.epoch < self.target_epoch() && current.state != MemberState::Unrevoked {
-            self.start_rebalance_timer(turn, &id);
+            self.start_rebalance_timer(context, &id);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         }
-        self.cancel_rebalance_timer(turn, &id);
-        self.restart_session(turn, &id);
-        let assignment = write_assignment(current.assigned.keys(), &protocol.metadata, &turn.cluster.image);
+        self.cancel_rebalance_timer(context, &id);
+        self.restart_session(context, &id);
+        let assignment =
+            write_assignment(current.assigned.keys(), &protocol.metadata, &context.cluster.image);
         Ok(SyncResult { error: ErrorCode::NONE, protocol_type, protocol_name, assignment })
     }
 
     /// Handles the heartbeat of a classic member.
     pub(crate) fn classic_heartbeat(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         heartbeat: &Heartbeat,
     ) -> ErrorCode {
         let id = &heartbeat.member_id;
@@ -140,33 +142,33 @@ impl ConsumerGroup {
         {
             return error;
         }
-        self.restart_session(turn, id);
+        self.restart_session(context, id);
         // While the removal of inconsistent members (an expulsion) is pending, the group must not change.
         // Report success, because classic clients do not expect `COORDINATOR_LOAD_IN_PROGRESS` in a heartbeat
         // response.
-        if self.check_no_expulsion(turn).is_err() {
+        if self.check_no_expulsion(context).is_err() {
             return ErrorCode::NONE;
         }
         // Classic heartbeats must also drive the assignment, because a group that cannot be downgraded may
         // have only classic members.
-        self.bump_epoch_if_needed(turn, false);
-        self.assign(turn);
+        self.bump_epoch_if_needed(context, false);
+        self.assign(context);
         let current = self.current(id);
         // The member must rejoin if it is behind the target epoch, has partitions to revoke, or can now get
         // the partitions that it was waiting for.
-        let can_go_on = match current.state {
+        let must_rejoin = match current.state {
             _ if current.epoch < self.target_epoch() => true,
             MemberState::Unrevoked => true,
             MemberState::Unreleased => !self.is_blocked(id),
             MemberState::Stable => false,
         };
-        if !can_go_on {
+        if !must_rejoin {
             return ErrorCode::NONE;
         }
         // If the log refuses this heartbeat's records, the rebalance is undone and the member is never told
         // to rejoin. The rebalance timer therefore starts only with a heartbeat that writes nothing.
-        if turn.records.is_empty() {
-            self.start_rebalance_timer(turn, id);
+        if context.records.is_empty() {
+            self.start_rebalance_timer(context, id);
         }
         ErrorCode::REBALANCE_IN_PROGRESS
     }

@@ -41,11 +41,11 @@ impl ConsumerHeartbeat {
             return invalid("SubscribedTopicNames is larger than 1 MiB. Use a regular expression.");
         }
         let names = || config.consumer.assignors.iter().map(|assignor| assignor.name());
-        match self.assignor.as_deref().filter(|wanted| names().all(|name| name != *wanted)) {
-            Some(wanted) => {
+        match self.assignor.as_deref().filter(|requested| names().all(|name| name != *requested)) {
+            Some(requested) => {
                 let names = names().collect::<Vec<_>>().join(", ");
                 let message =
-                    format!("ServerAssignor {wanted} is not supported. Supported assignors: {names}.");
+                    format!("ServerAssignor {requested} is not supported. Supported assignors: {names}.");
                 Err(ApiError::new(ErrorCode::UNSUPPORTED_ASSIGNOR, message))
             }
             None => Ok(()),
@@ -65,78 +65,82 @@ impl ConsumerGroup {
     /// Handles the heartbeat of a member that joins or stays. A member without an id is given a random one.
     pub(crate) fn heartbeat(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
-        mut beat: ConsumerHeartbeat,
+        context: &mut DecisionContext<'_, '_>,
+        mut heartbeat: ConsumerHeartbeat,
     ) -> Result<ConsumerHeartbeatResult, ApiError> {
-        if beat.member.member_id.is_empty() {
-            beat.member.member_id = TopicId(uuid::Uuid::from_u128(turn.ctx.random_u128())).to_string().into();
+        if heartbeat.member.member_id.is_empty() {
+            heartbeat.member.member_id =
+                TopicId(uuid::Uuid::from_u128(context.ctx.random_u128())).to_string().into();
         }
-        self.admit(turn, &beat.member, beat.owned.as_ref())?;
-        if let Some(regex) = beat.regex.as_ref()
-            && let Some(mistake) = &beat.regex_error
+        self.admit(context, &heartbeat.member, heartbeat.owned.as_ref())?;
+        if let Some(regex) = heartbeat.regex.as_ref()
+            && let Some(error) = &heartbeat.regex_error
         {
             let message = format!(
-                "SubscribedTopicRegex `{}` is not a valid regular expression: {mistake}.",
+                "SubscribedTopicRegex `{}` is not a valid regular expression: {error}.",
                 &regex[..regex.floor_char_boundary(1024)]
             );
             return Err(ApiError::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message));
         }
-        let resubscribed = self.subscribe(turn, &beat.member, |subscription| {
-            if let Some(topics) = &beat.topics {
+        let resubscribed = self.subscribe(context, &heartbeat.member, |subscription| {
+            if let Some(topics) = &heartbeat.topics {
                 subscription.topics = topics.clone();
             }
-            if let Some(regex) = &beat.regex {
+            if let Some(regex) = &heartbeat.regex {
                 subscription.regex = regex.clone();
             }
-            subscription.assignor = beat.assignor.clone().or(subscription.assignor.take());
+            subscription.assignor = heartbeat.assignor.clone().or(subscription.assignor.take());
             subscription.classic = None;
         });
-        self.resolve_regexes(turn, beat.may_describe.as_ref());
-        self.assign(turn);
-        let id = &beat.member.member_id;
-        let changed = self.reconcile(turn, id, beat.owned.as_ref(), resubscribed);
-        Ok(self.complete_heartbeat(turn, id, changed || beat.is_full()))
+        self.resolve_regexes(context, heartbeat.may_describe.as_ref());
+        self.assign(context);
+        let id = &heartbeat.member.member_id;
+        let changed = self.reconcile(context, id, heartbeat.owned.as_ref(), resubscribed);
+        Ok(self.complete_heartbeat(context, id, changed || heartbeat.is_full()))
     }
 
     /// Stores a member's data, and bumps the group epoch if its subscription or the topic metadata has
     /// changed. Returns true if the subscription has changed.
     pub(super) fn subscribe(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         member: &MemberHeartbeat,
         change: impl FnOnce(&mut Subscription),
     ) -> bool {
-        let assignor = self.type_state.assignor(turn.config);
-        let Some(former) = self.update(turn, member, change) else {
-            self.bump_epoch_if_needed(turn, false);
+        let assignor = self.type_state.assignor(context.config);
+        let Some(former) = self.update(context, member, change) else {
+            self.bump_epoch_if_needed(context, false);
             return false;
         };
         let old = &former.details;
-        let new = Arc::clone(&self.profiles[&member.member_id]);
-        let other_topics = old.topics != new.details.topics;
-        let other_regex = old.regex != new.details.regex;
-        if other_regex {
-            self.drop_unused_regexes(turn);
+        let new = Arc::clone(&self.member_metadata[&member.member_id]);
+        let topics_changed = old.topics != new.details.topics;
+        let regex_changed = old.regex != new.details.regex;
+        if regex_changed {
+            self.drop_unused_regexes(context);
         }
         // For a new regular expression, the epoch is bumped only once the expression is resolved.
         let is_resolved =
             new.details.regex.is_empty() || self.type_state.resolved.contains_key(&new.details.regex);
-        let other_assignor = assignor != self.type_state.assignor(turn.config);
-        self.bump_epoch_if_needed(turn, other_topics || (other_regex && is_resolved) || other_assignor);
-        other_topics || other_regex
+        let assignor_changed = assignor != self.type_state.assignor(context.config);
+        self.bump_epoch_if_needed(
+            context,
+            topics_changed || (regex_changed && is_resolved) || assignor_changed,
+        );
+        topics_changed || regex_changed
     }
 
     /// Bumps the group epoch if `needs_epoch` is true, or if the metadata of the subscribed topics has
     /// changed.
-    pub(super) fn bump_epoch_if_needed(&mut self, turn: &mut DecisionContext<'_, '_>, needs_epoch: bool) {
-        let version = Some(turn.cluster.topics_version);
+    pub(super) fn bump_epoch_if_needed(&mut self, context: &mut DecisionContext<'_, '_>, needs_epoch: bool) {
+        let version = Some(context.cluster.topics_version);
         if std::mem::replace(&mut self.topics_version, version) == version && !needs_epoch {
             return;
         }
-        let hash = self.type_state.hash(turn);
+        let hash = self.type_state.hash(context);
         if needs_epoch || hash != self.topics_hash() {
-            self.next_epoch(turn, hash, ());
-            turn.check_expiry_within(&self.id, 0);
+            self.bump_epoch(context, hash, ());
+            context.check_expiry_within(&self.id, 0);
         }
     }
 }

@@ -23,24 +23,25 @@ use crate::{
 };
 
 impl ConsumerGroup {
-    /// True if the group may be downgraded to a classic group once the members `gone` have left and `added`
-    /// classic members have joined.
+    /// True if the group may be downgraded to a classic group once the members `leaving` have left and
+    /// `added` classic members have joined.
     pub(crate) fn may_downgrade_without(
         &self,
-        turn: &DecisionContext<'_, '_>,
-        gone: &[Arc<str>],
+        context: &DecisionContext<'_, '_>,
+        leaving: &[Arc<str>],
         added: usize,
     ) -> bool {
-        let is_classic = |id: &Arc<str>| self.profiles.get(id).is_some_and(|it| it.details.classic.is_some());
-        turn.config.consumer.migration_policy.downgrade
+        let is_classic =
+            |id: &Arc<str>| self.member_metadata.get(id).is_some_and(|it| it.details.classic.is_some());
+        context.config.consumer.migration_policy.downgrade
             && !self.type_state.skips_downgrade
-            && (added == 0 || !gone.iter().all(is_classic))
+            && (added == 0 || !leaving.iter().all(is_classic))
             && if added == 0 {
-                self.len().saturating_sub(gone.len()) <= turn.config.max_size
+                self.len().saturating_sub(leaving.len()) <= context.config.max_size
             } else {
-                self.len() < turn.config.max_size
+                self.len() < context.config.max_size
             }
-            && self.profiles.keys().all(|id| is_classic(id) || gone.binary_search(id).is_ok())
+            && self.member_metadata.keys().all(|id| is_classic(id) || leaving.binary_search(id).is_ok())
     }
 
     /// True if every member owns exactly its target assignment. A static member that has left temporarily
@@ -48,7 +49,7 @@ impl ConsumerGroup {
     pub(crate) fn is_settled(&self) -> bool {
         let has_target = |it: &MemberView<Consumer>| {
             it.current.state == MemberState::Stable
-                && (it.current.epoch == self.target_epoch() || it.profile.details.classic.is_none())
+                && (it.current.epoch == self.target_epoch() || it.metadata.details.classic.is_none())
                 && it.current.assigned.keys().eq(it.target.iter())
         };
         self.state() != GroupState::Assigning && self.members().iter().all(has_target)
@@ -62,8 +63,8 @@ pub(crate) fn downgraded(
     session_ms: i32,
     image: &Image,
 ) -> MemberSnapshot {
-    let profile = &member.profile;
-    let classic = member.profile.details.classic.as_ref();
+    let profile = &member.metadata;
+    let classic = member.metadata.details.classic.as_ref();
     let offer = classic.and_then(|classic| classic.protocols.iter().find(|offer| &*offer.name == protocol));
     let subscription = offer.map_or(NO_TOPICS, |offer| offer.metadata.clone());
     // Include the partitions that are pending revocation, because a later upgrade must know that the member
@@ -84,17 +85,17 @@ pub(crate) fn downgraded(
 /// Converts a classic group and its members to a consumer group. The error says why that is not possible.
 pub(crate) fn upgraded(
     classic: &ClassicGroup,
-    turn: &mut DecisionContext<'_, '_>,
+    context: &mut DecisionContext<'_, '_>,
 ) -> Result<ConsumerGroup, &'static str> {
-    if !turn.config.consumer.migration_policy.upgrade {
+    if !context.config.consumer.migration_policy.upgrade {
         return Err("online upgrade is disabled");
     } else if !classic.has_consumers() {
         return Err("the group does not use the consumer embedded protocol");
-    } else if classic.members.len() > turn.config.consumer.modern.max_size {
+    } else if classic.members.len() > context.config.consumer.modern.max_size {
         return Err("the group size exceeds the consumer group maximum size");
     }
     let members =
-        classic.members.values().map(|member| upgraded_member(classic, member, &turn.cluster.image));
+        classic.members.values().map(|member| upgraded_member(classic, member, &context.cluster.image));
     let mut members = members.collect::<Result<Vec<_>, _>>()?;
     // Give each partition to one member only, because Kafka cannot load a group in which two members own the
     // same partition.
@@ -122,12 +123,12 @@ pub(crate) fn upgraded(
     }
     // If the classic group's assignment is incomplete, store a hash that does not match. That bumps the group
     // epoch, and the new target assignment covers all partitions.
-    let topics = group.type_state.existing_topics(&turn.cluster.image);
+    let topics = group.type_state.existing_topics(&context.cluster.image);
     let is_complete = is_stable
         && topics.values().all(|it| {
             it.iter().all(|(partition, _)| taken.contains(&TopicPartitionId { topic: it.id, partition }))
         });
-    let topics_hash = if is_complete { turn.cluster.hash(topics.keys()) } else { 0 };
+    let topics_hash = if is_complete { context.cluster.hash(topics.keys()) } else { 0 };
     // A member must never get epoch 0, which in a heartbeat means that it is joining.
     let epoch = epoch.max(1);
     group.apply(ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));

@@ -34,18 +34,18 @@ pub(super) struct RegexRefresh {
 
 impl RegexRefresh {
     /// Makes the next heartbeat resolve all expressions again.
-    pub(super) fn repeat(&mut self) {
+    pub(super) fn force_refresh(&mut self) {
         self.last = None;
     }
 }
 
 impl ConsumerGroup {
     /// Writes tombstones for the resolved expressions that no member subscribes to any more.
-    pub(super) fn drop_unused_regexes(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    pub(super) fn drop_unused_regexes(&mut self, context: &mut DecisionContext<'_, '_>) {
         let unused =
             self.type_state.resolved.keys().filter(|regex| !self.type_state.regexes.contains_key(*regex));
         for regex in unused.cloned().collect::<Vec<_>>() {
-            self.put(turn, ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, None)));
+            self.put(context, ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, None)));
         }
     }
 
@@ -53,42 +53,42 @@ impl ConsumerGroup {
     /// topics are filtered by the permissions of the member whose heartbeat starts the work.
     pub(super) fn resolve_regexes(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         may_describe: Option<&TopicFilter>,
     ) {
         let state = &mut self.type_state;
         if state.regexes.is_empty() || state.refresh.job.is_some() {
             return;
         }
-        let image = turn.cluster.image.clone();
-        let version = turn.cluster.regex_inputs_version;
-        let now = turn.ctx.now;
+        let image = context.cluster.image.clone();
+        let version = context.cluster.regex_inputs_version;
+        let now = context.ctx.now;
         let pause_ms =
             i64::try_from(image.topics.len()).unwrap_or(i64::MAX).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS);
         let is_due = state.refresh.last.is_none_or(|(at, seen)| {
             now.since(at)
-                >= if seen == version { turn.config.consumer.regex_refresh_interval_ms } else { pause_ms }
+                >= if seen == version { context.config.consumer.regex_refresh_interval_ms } else { pause_ms }
         });
-        let wanted = state.regexes.keys().filter(|regex| is_due || !state.resolved.contains_key(*regex));
-        let wanted: Vec<Arc<str>> = wanted.cloned().collect();
-        if wanted.is_empty() {
+        let to_resolve = state.regexes.keys().filter(|regex| is_due || !state.resolved.contains_key(*regex));
+        let to_resolve: Vec<Arc<str>> = to_resolve.cloned().collect();
+        if to_resolve.is_empty() {
             return;
         }
         let group_id = self.id.clone();
-        let job = (turn.ctx.rng)();
-        let resolved_at_ms = turn.wall_ms();
+        let job = (context.ctx.rng)();
+        let resolved_at_ms = context.wall_ms();
         state.refresh = RegexRefresh {
             job: Some(job),
             last: if is_due { Some((now, version)) } else { state.refresh.last },
         };
         let may_describe = may_describe.cloned();
-        turn.work.push(Work::compute(move || {
+        context.work.push(Work::compute(move || {
             let resolve = |regex: &Arc<str>| {
                 let topics = matching(regex, &image, may_describe.as_ref());
                 let metadata_offset = image.position.offset;
                 (regex.clone(), Arc::new(ResolvedRegex { topics, metadata_offset, resolved_at_ms }))
             };
-            let regexes = wanted.iter().map(resolve).collect();
+            let regexes = to_resolve.iter().map(resolve).collect();
             Command::Consumer(ConsumerCommand::Resolved(ResolvedRegexes {
                 group_id: group_id.clone(),
                 job,
@@ -98,7 +98,7 @@ impl ConsumerGroup {
     }
 
     /// Writes records for the expressions that are new or whose topics have changed.
-    pub(crate) fn resolved(&mut self, turn: &mut DecisionContext<'_, '_>, resolved: ResolvedRegexes) {
+    pub(crate) fn resolved(&mut self, context: &mut DecisionContext<'_, '_>, resolved: ResolvedRegexes) {
         if self.type_state.refresh.job.take_if(|job| *job == resolved.job).is_none() {
             return;
         }
@@ -108,7 +108,7 @@ impl ConsumerGroup {
         let with_target: BTreeSet<&Arc<str>> = members
             .iter()
             .filter(|it| !it.target.is_empty())
-            .map(|it| &it.profile.details.regex)
+            .map(|it| &it.metadata.details.regex)
             .collect_tree();
         let mut needs_epoch = false;
         let mut bytes = 0;
@@ -119,7 +119,7 @@ impl ConsumerGroup {
             {
                 continue;
             } else if bytes > BATCH_BYTES {
-                self.type_state.refresh.repeat();
+                self.type_state.refresh.force_refresh();
                 break;
             }
             needs_epoch |= old.is_some()
@@ -127,9 +127,9 @@ impl ConsumerGroup {
                 || self.is_assigning()
                 || with_target.contains(&regex);
             bytes += regex.len() + new.topics.iter().map(|topic| topic.len()).sum::<usize>();
-            self.put(turn, ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, Some(new))));
+            self.put(context, ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, Some(new))));
         }
-        self.bump_epoch_if_needed(turn, needs_epoch);
+        self.bump_epoch_if_needed(context, needs_epoch);
     }
 }
 

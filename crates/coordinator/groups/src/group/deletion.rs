@@ -12,20 +12,20 @@ use crate::{OffsetDeleteTopic, Record, turn::DecisionContext};
 
 impl Group {
     /// Deletes the group and all its offsets. Returns `NON_EMPTY_GROUP` if the group has members.
-    pub(crate) fn delete(&self, turn: &mut DecisionContext<'_, '_>) -> ErrorCode {
+    pub(crate) fn delete(&self, context: &mut DecisionContext<'_, '_>) -> ErrorCode {
         if !self.members.is_empty() {
             return ErrorCode::NON_EMPTY_GROUP;
         }
         let id = &self.id;
-        let before = turn.records.len();
+        let before = context.records.len();
         for (topic, partition) in self.offsets.stored() {
-            self.delete_offset(turn, &topic, partition);
+            self.delete_offset(context, &topic, partition);
         }
-        turn.log_lines.push(format!(
+        context.log_lines.push(format!(
             "The following groups were deleted: {id}. A total of {} offsets were removed.",
-            turn.records.len() - before
+            context.records.len() - before
         ));
-        turn.records.extend(self.members.tombstones());
+        context.records.extend(self.members.tombstones());
         ErrorCode::NONE
     }
 
@@ -36,7 +36,7 @@ impl Group {
     /// `GROUP_ID_NOT_FOUND` for a share group.
     pub(crate) fn delete_offsets(
         &self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         topics: &[OffsetDeleteTopic],
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         match &self.members {
@@ -46,7 +46,7 @@ impl Group {
             GroupMembership::Share(_) => return Err(ErrorCode::GROUP_ID_NOT_FOUND),
             _ => {}
         }
-        let before = turn.records.len();
+        let before = context.records.len();
         let mut errors = Vec::with_capacity(topics.len());
         // A repeated partition gets one tombstone, so that a small request cannot fill the log.
         let mut seen = HashSet::new();
@@ -57,38 +57,38 @@ impl Group {
             }
             for partition in &topic.partitions {
                 if self.offsets.has(&topic.name, *partition) && seen.insert((&topic.name, *partition)) {
-                    self.delete_offset(turn, &topic.name, *partition);
+                    self.delete_offset(context, &topic.name, *partition);
                 }
             }
             errors.push(ErrorCode::NONE);
         }
-        self.check_soon_if_deleted(turn, before);
+        self.check_soon_if_deleted(context, before);
         Ok(errors)
     }
 
     /// Deletes the offsets of deleted topics, but keeps offsets for a newer topic of the same name. `ids`
     /// maps the names of the deleted topics to their ids.
-    pub(crate) fn delete_topics(&self, turn: &mut DecisionContext<'_, '_>, ids: &HashMap<&str, TopicId>) {
-        let before = turn.records.len();
+    pub(crate) fn delete_topics(&self, context: &mut DecisionContext<'_, '_>, ids: &HashMap<&str, TopicId>) {
+        let before = context.records.len();
         for topic in self.offsets.topic_names() {
             let Some(id) = ids.get(&**topic) else { continue };
             for partition in self.offsets.of_topic(topic, *id) {
-                self.delete_offset(turn, topic, partition);
+                self.delete_offset(context, topic, partition);
             }
         }
-        self.check_soon_if_deleted(turn, before);
+        self.check_soon_if_deleted(context, before);
     }
 
-    fn delete_offset(&self, turn: &mut DecisionContext<'_, '_>, topic: &Arc<str>, partition: i32) {
+    fn delete_offset(&self, context: &mut DecisionContext<'_, '_>, topic: &Arc<str>, partition: i32) {
         let group = self.id.clone();
         let topic = topic.clone();
-        turn.records.push(Record::OffsetTombstone { group, topic, partition });
+        context.records.push(Record::OffsetTombstone { group, topic, partition });
     }
 
     /// Schedules an expiry check if offsets were deleted. The check deletes an empty group without offsets.
-    fn check_soon_if_deleted(&self, turn: &mut DecisionContext<'_, '_>, before: usize) {
-        if turn.records.len() > before {
-            turn.check_expiry_within(&self.id, 0);
+    fn check_soon_if_deleted(&self, context: &mut DecisionContext<'_, '_>, before: usize) {
+        if context.records.len() > before {
+            context.check_expiry_within(&self.id, 0);
         }
     }
 }

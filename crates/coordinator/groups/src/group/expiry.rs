@@ -21,7 +21,7 @@ enum RetentionStart<'a> {
 }
 
 /// Returns the point from which the retention of this group's offsets is measured.
-fn base(members: &GroupMembership) -> RetentionStart<'_> {
+fn retention_start_of(members: &GroupMembership) -> RetentionStart<'_> {
     let GroupMembership::Classic(group) = members else {
         return RetentionStart::CommitIfUnsubscribed(members);
     };
@@ -36,12 +36,12 @@ fn base(members: &GroupMembership) -> RetentionStart<'_> {
 /// Returns the wall-clock time at which this offset expires, or `None` if it cannot expire in the group's
 /// current state.
 fn expires_at(
-    base: &RetentionStart<'_>,
+    retention_start: &RetentionStart<'_>,
     topic: &Arc<str>,
     offset: &CommittedOffset,
     retention_ms: i64,
 ) -> Option<i64> {
-    let from = match base {
+    let from = match retention_start {
         RetentionStart::Never => return None,
         RetentionStart::CommitIfUnsubscribed(members) if members.is_subscribed_to(topic) => return None,
         RetentionStart::CommitIfUnsubscribed(_) | RetentionStart::Commit => offset.commit_timestamp_ms,
@@ -75,46 +75,47 @@ impl Group {
     }
 
     /// Reschedules the next expiry check, or cancels it if nothing can expire.
-    pub(crate) fn schedule_expiry(&self, turn: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn schedule_expiry(&self, context: &mut DecisionContext<'_, '_>) {
         let timer = Timer::Expiry(self.id.clone());
-        let retention_ms = turn.config.offsets_retention_ms;
-        let base = base(&self.members);
+        let retention_ms = context.config.offsets_retention_ms;
+        let retention_start = retention_start_of(&self.members);
         let next = self
             .offsets
             .iter()
-            .filter_map(|(topic, _, offset)| expires_at(&base, topic, offset, retention_ms));
-        let next = next.min().map(|at| at.saturating_sub(turn.wall_ms()));
+            .filter_map(|(topic, _, offset)| expires_at(&retention_start, topic, offset, retention_ms));
+        let next = next.min().map(|at| at.saturating_sub(context.wall_ms()));
         // An empty group without offsets is deleted by the next check.
         let next = next.or_else(|| (self.offsets.is_empty() && self.is_idle()).then_some(0));
         match next {
             Some(in_ms) => {
-                let at = turn.after(in_ms.max(turn.config.offsets_retention_check_interval_ms));
-                turn.timers.set(timer, at);
+                let at = context.after(in_ms.max(context.config.offsets_retention_check_interval_ms));
+                context.timers.set(timer, at);
             }
-            None => turn.timers.cancel(&timer),
+            None => context.timers.cancel(&timer),
         }
     }
 
     /// Deletes expired offsets. The wall clock may have changed since the timer was set, so each offset is
     /// compared again.
-    pub(crate) fn expire(&self, turn: &mut DecisionContext<'_, '_>) {
-        let now = turn.earliest_ms();
-        let base = base(&self.members);
-        let retention_ms = turn.config.offsets_retention_ms;
-        let mut stays = false;
+    pub(crate) fn expire(&self, context: &mut DecisionContext<'_, '_>) {
+        let now = context.earliest_ms();
+        let retention_start = retention_start_of(&self.members);
+        let retention_ms = context.config.offsets_retention_ms;
+        let mut has_remaining_offsets = false;
         for (topic, partition, offset) in self.offsets.iter() {
-            let expired = expires_at(&base, topic, offset, retention_ms).is_some_and(|at| at <= now);
+            let expired =
+                expires_at(&retention_start, topic, offset, retention_ms).is_some_and(|at| at <= now);
             // An offset is kept while an open transaction may replace it.
             if expired && !self.offsets.is_unstable(topic, partition) {
                 let group = self.id.clone();
                 let topic = topic.clone();
-                turn.records.push(Record::OffsetTombstone { group, topic, partition });
+                context.records.push(Record::OffsetTombstone { group, topic, partition });
             } else {
-                stays = true;
+                has_remaining_offsets = true;
             }
         }
-        if !stays && self.members.is_unused() && !self.offsets.has_unstable() {
-            turn.records.extend(self.members.tombstones());
+        if !has_remaining_offsets && self.members.is_unused() && !self.offsets.has_unstable() {
+            context.records.extend(self.members.tombstones());
         }
     }
 }

@@ -20,24 +20,24 @@ use crate::{
 
 impl Group {
     /// Turns a classic group with members into a consumer group. Does nothing for other types.
-    pub(crate) fn upgrade(&mut self, turn: &mut DecisionContext<'_, '_>) -> Result<(), ApiError> {
+    pub(crate) fn upgrade(&mut self, context: &mut DecisionContext<'_, '_>) -> Result<(), ApiError> {
         let GroupMembership::Classic(classic) = &self.members else { return Ok(()) };
-        let group = upgraded(classic, turn).map_err(|reason| {
+        let group = upgraded(classic, context).map_err(|reason| {
             let message =
                 format!("Cannot upgrade classic group {} to consumer group because {reason}.", self.id);
             ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
         })?;
-        turn.log_lines.push(format!("Upgrading classic group {} to a consumer group", self.id));
-        self.change_type(turn, GroupMembership::Consumer(Box::new(group)));
+        context.log_lines.push(format!("Upgrading classic group {} to a consumer group", self.id));
+        self.change_type(context, GroupMembership::Consumer(Box::new(group)));
         Ok(())
     }
 
     /// Removes the members that are overdue after a timer has expired, which may downgrade the group.
-    pub(crate) fn on_consumer_timer(&mut self, turn: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
+    pub(crate) fn on_consumer_timer(&mut self, context: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
         if let GroupMembership::Consumer(group) = &self.members
-            && let Some((ids, reason)) = group.overdue(turn, timer)
+            && let Some((ids, reason)) = group.overdue(context, timer)
         {
-            self.remove_consumers(turn, &ids, reason);
+            self.remove_consumers(context, &ids, reason);
         }
     }
 
@@ -45,45 +45,45 @@ impl Group {
     /// a classic group.
     pub(crate) fn remove_consumers(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         ids: &[Arc<str>],
         reason: &str,
     ) {
         debug_assert!(ids.is_sorted(), "the ids are sorted for the binary search");
         let GroupMembership::Consumer(group) = &mut self.members else { return };
-        let stayer = group.profiles.iter().find(|(id, _)| ids.binary_search(id).is_err());
-        let classic = stayer.and_then(|(_, profile)| profile.details.classic.as_ref());
+        let remaining_member = group.member_metadata.iter().find(|(id, _)| ids.binary_search(id).is_err());
+        let classic = remaining_member.and_then(|(_, profile)| profile.details.classic.as_ref());
         let protocol = match classic {
-            Some(classic) if group.may_downgrade_without(turn, ids, 0) => {
+            Some(classic) if group.may_downgrade_without(context, ids, 0) => {
                 group.shared_protocol(&classic.protocols)
             }
             _ => None,
         };
         let Some(protocol) = protocol else {
             group.type_state.skips_downgrade = false;
-            return group.remove(turn, ids, reason);
+            return group.remove(context, ids, reason);
         };
         // The record of the downgraded group still contains the leaving members. If the coordinator fails
         // over before the rebalance completes, their sessions expire and trigger it again.
-        if let Some(classic) = self.downgrade(turn, &protocol) {
-            classic.rebalance_without(turn, ids);
+        if let Some(classic) = self.downgrade(context, &protocol) {
+            classic.rebalance_without(context, ids);
         }
     }
 
     /// Handles a static classic member that replaces the last member of the consumer protocol.
     fn downgrade_for_static_member(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         from: RequestToken,
         join: JoinGroup,
         protocol: &Arc<str>,
         is_settled: bool,
     ) {
-        let Some(classic) = self.downgrade(turn, protocol) else { return };
-        classic.join(turn, from, join);
+        let Some(classic) = self.downgrade(context, protocol) else { return };
+        classic.join(context, from, join);
         // Rebalance, because nothing else would bring the assignment up to date (KAFKA-20273).
         if !is_settled {
-            classic.rebalance_without(turn, &[]);
+            classic.rebalance_without(context, &[]);
         }
     }
 
@@ -91,7 +91,7 @@ impl Group {
     /// The group epoch becomes its generation.
     fn downgrade(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         protocol: &Arc<str>,
     ) -> Option<&mut ClassicGroup> {
         let GroupMembership::Consumer(group) = &mut self.members else { return None };
@@ -99,21 +99,21 @@ impl Group {
         // the downgrade is not retried forever.
         group.type_state.skips_downgrade = true;
         let members = group.members();
-        let session_ms = group.session_timeout_ms(turn);
+        let session_ms = group.session_timeout_ms(context);
         let snapshot = GroupSnapshot {
             protocol_type: CONSUMER.into(),
             generation: group.group_epoch(),
             protocol: Some(protocol.clone()),
-            leader: members.iter().find(|it| it.profile.details.classic.is_some()).map(|it| it.id.clone()),
-            state_since_ms: Some(turn.wall_ms()),
+            leader: members.iter().find(|it| it.metadata.details.classic.is_some()).map(|it| it.id.clone()),
+            state_since_ms: Some(context.wall_ms()),
             members: members
                 .iter()
-                .map(|it| downgraded(it, protocol, session_ms, &turn.cluster.image))
+                .map(|it| downgraded(it, protocol, session_ms, &context.cluster.image))
                 .collect(),
         };
-        turn.log_lines.push(format!("Downgrading consumer group {} to a classic group", self.id));
+        context.log_lines.push(format!("Downgrading consumer group {} to a classic group", self.id));
         self.change_type(
-            turn,
+            context,
             GroupMembership::Classic(Box::new(ClassicGroup::converted(self.id.clone(), &snapshot))),
         );
         if let GroupMembership::Classic(classic) = &mut self.members { Some(classic) } else { None }
@@ -122,14 +122,14 @@ impl Group {
     /// Handles a JoinGroup for a consumer group with members.
     pub(crate) fn join_consumer_group(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         from: RequestToken,
         join: JoinGroup,
     ) -> Result<(), ApiError> {
         let inconsistent = || ApiError::from(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         let GroupMembership::Consumer(group) = &mut self.members else { return Err(inconsistent()) };
-        group.check_no_expulsion(turn)?;
-        let policy = turn.config.consumer.migration_policy;
+        group.check_no_expulsion(context)?;
+        let policy = context.config.consumer.migration_policy;
         if !(policy.upgrade || policy.downgrade) || &*join.protocol_type != CONSUMER {
             return Err(inconsistent());
         } else if !join.is_encodable() {
@@ -139,7 +139,7 @@ impl Group {
         let subscription = if join.only_asks_for_id() {
             ClassicSubscription::default()
         } else {
-            ClassicSubscription::read(join.protocols[0].metadata.clone(), &turn.cluster.image)
+            ClassicSubscription::read(join.protocols[0].metadata.clone(), &context.cluster.image)
                 .ok_or_else(inconsistent)?
         };
         let replaced = if join.member_id.is_empty() {
@@ -148,14 +148,14 @@ impl Group {
             None
         };
         match replaced.cloned() {
-            Some(old) if group.may_downgrade_without(turn, std::slice::from_ref(&old), 1) => {
+            Some(old) if group.may_downgrade_without(context, std::slice::from_ref(&old), 1) => {
                 let is_settled =
-                    group.is_settled() && group.profiles[&old].details.topics == subscription.topics;
-                self.downgrade_for_static_member(turn, from, join, &protocol, is_settled);
+                    group.is_settled() && group.member_metadata[&old].details.topics == subscription.topics;
+                self.downgrade_for_static_member(context, from, join, &protocol, is_settled);
             }
             _ => {
-                let answer = group.classic_join(turn, join, &subscription)?;
-                turn.answer(from, GroupResponse::Join(answer));
+                let response = group.classic_join(context, join, &subscription)?;
+                context.respond(from, GroupResponse::Join(response));
             }
         }
         Ok(())
@@ -164,30 +164,30 @@ impl Group {
     /// Handles a LeaveGroup for a consumer group. Admin tools use it to remove members of either protocol.
     pub(crate) fn leave_consumer_group(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
-        all: Vec<LeavingMember>,
+        context: &mut DecisionContext<'_, '_>,
+        leaving: Vec<LeavingMember>,
     ) -> Vec<LeftMember> {
         let GroupMembership::Consumer(group) = &self.members else {
-            return all.into_iter().map(LeftMember::unknown).collect();
+            return leaving.into_iter().map(LeftMember::unknown).collect();
         };
         let mut ids = Vec::new();
-        let mut left = Vec::with_capacity(all.len());
-        for LeavingMember { member_id, group_instance_id } in all {
+        let mut left = Vec::with_capacity(leaving.len());
+        for LeavingMember { member_id, group_instance_id } in leaving {
             let by_instance =
                 if member_id.is_empty() { group.static_member(group_instance_id.as_ref()) } else { None };
             let id = by_instance.unwrap_or(&member_id);
-            let found = group.check_member(id, group_instance_id.as_ref());
-            ids.extend(found.is_ok().then(|| id.clone()));
+            let checked = group.check_member(id, group_instance_id.as_ref());
+            ids.extend(checked.is_ok().then(|| id.clone()));
             left.push(LeftMember {
                 member_id,
                 group_instance_id,
-                error: found.err().unwrap_or(ErrorCode::NONE),
+                error: checked.err().unwrap_or(ErrorCode::NONE),
             });
         }
         ids.sort();
         ids.dedup();
         if !ids.is_empty() {
-            self.remove_consumers(turn, &ids, "it has left");
+            self.remove_consumers(context, &ids, "it has left");
         }
         left
     }

@@ -58,7 +58,7 @@ impl Groups {
         }
         let is_new = members.is_none();
         self.group_or_new(&id);
-        match self.change(ctx, &id, |group, turn| group.join(turn, from, join, is_new)) {
+        match self.change(ctx, &id, |group, context| group.join(context, from, join, is_new)) {
             (decision, Ok(())) => decision,
             (_, Err(error)) => refuse_without_id(error.code),
         }
@@ -66,28 +66,28 @@ impl Groups {
 
     fn sync(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, sync: SyncGroup) -> GroupDecision {
         let id = sync.group_id.clone();
-        match self.find(&id) {
-            Ok(()) => self.on_group(ctx, &id, |group, turn| match &mut group.members {
-                GroupMembership::Classic(group) => group.sync(turn, from, sync),
+        match self.check_group_exists(&id) {
+            Ok(()) => self.on_group(ctx, &id, |group, context| match &mut group.members {
+                GroupMembership::Classic(group) => group.sync(context, from, sync),
                 GroupMembership::Consumer(group) => {
-                    let answer = group.classic_sync(turn, sync).unwrap_or_else(SyncResult::refusal);
-                    turn.answer(from, GroupResponse::Sync(answer));
+                    let result = group.classic_sync(context, sync).unwrap_or_else(SyncResult::refusal);
+                    context.respond(from, GroupResponse::Sync(result));
                 }
-                _ => turn.refuse_sync(from, ErrorCode::UNKNOWN_MEMBER_ID),
+                _ => context.refuse_sync(from, ErrorCode::UNKNOWN_MEMBER_ID),
             }),
             Err(error) => Decision::answer(from, GroupResponse::Sync(SyncResult::refusal(error))),
         }
     }
 
     fn heartbeat(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, heartbeat: &Heartbeat) -> GroupDecision {
-        match self.find(&heartbeat.group_id) {
-            Ok(()) => self.on_group(ctx, &heartbeat.group_id, |group, turn| {
+        match self.check_group_exists(&heartbeat.group_id) {
+            Ok(()) => self.on_group(ctx, &heartbeat.group_id, |group, context| {
                 let error = match &mut group.members {
-                    GroupMembership::Classic(group) => group.heartbeat(turn, heartbeat),
-                    GroupMembership::Consumer(group) => group.classic_heartbeat(turn, heartbeat),
+                    GroupMembership::Classic(group) => group.heartbeat(context, heartbeat),
+                    GroupMembership::Consumer(group) => group.classic_heartbeat(context, heartbeat),
                     _ => ErrorCode::UNKNOWN_MEMBER_ID,
                 };
-                turn.answer(from, GroupResponse::Heartbeat(error));
+                context.respond(from, GroupResponse::Heartbeat(error));
             }),
             Err(error) => Decision::answer(from, GroupResponse::Heartbeat(error)),
         }
@@ -98,18 +98,18 @@ impl Groups {
         let refused = |error| GroupResponse::Leave(LeaveResult { error, members: Vec::new() });
         let unknown = |leave: LeaveGroup| leave.members.into_iter().map(LeftMember::unknown).collect();
         let id = leave.group_id.clone();
-        match self.find(&id) {
-            Ok(()) => self.on_group(ctx, &id, |group, turn| {
+        match self.check_group_exists(&id) {
+            Ok(()) => self.on_group(ctx, &id, |group, context| {
                 let members = match &mut group.members {
-                    GroupMembership::Classic(group) => group.leave(turn, leave.members),
+                    GroupMembership::Classic(group) => group.leave(context, leave.members),
                     // Members cannot leave while the removal of inconsistent members is pending.
-                    GroupMembership::Consumer(modern) => match modern.check_no_expulsion(turn) {
-                        Ok(()) => group.leave_consumer_group(turn, leave.members),
-                        Err(error) => return turn.answer(from, refused(error.code)),
+                    GroupMembership::Consumer(modern) => match modern.check_no_expulsion(context) {
+                        Ok(()) => group.leave_consumer_group(context, leave.members),
+                        Err(error) => return context.respond(from, refused(error.code)),
                     },
                     _ => unknown(leave),
                 };
-                turn.answer(from, left(members));
+                context.respond(from, left(members));
             }),
             Err(ErrorCode::UNKNOWN_MEMBER_ID) => Decision::answer(from, left(unknown(leave))),
             Err(error) => Decision::answer(from, refused(error)),
@@ -125,7 +125,7 @@ impl Groups {
 
     /// Checks that the group of a member's request exists. The errors are `INVALID_GROUP_ID` for an empty id
     /// and `UNKNOWN_MEMBER_ID` for an unknown group.
-    fn find(&self, id: &Arc<str>) -> Result<(), ErrorCode> {
+    fn check_group_exists(&self, id: &Arc<str>) -> Result<(), ErrorCode> {
         if id.is_empty() {
             Err(ErrorCode::INVALID_GROUP_ID)
         } else if self.groups.contains_key(id) {
@@ -140,27 +140,27 @@ impl Group {
     /// Handles a JoinGroup. A group of another type without members becomes a classic group.
     fn join(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         from: RequestToken,
         join: JoinGroup,
         mut is_new: bool,
     ) -> Result<(), ApiError> {
         if self.members.group_type() != GroupType::Classic {
             if !self.members.is_empty() {
-                return self.join_consumer_group(turn, from, join);
+                return self.join_consumer_group(context, from, join);
             }
-            self.change_type(turn, GroupMembership::new(GroupType::Classic, &self.id));
+            self.change_type(context, GroupMembership::new(GroupType::Classic, &self.id));
             is_new = true;
         }
-        let before = turn.records.len();
+        let before = context.records.len();
         if let GroupMembership::Classic(group) = &mut self.members {
-            group.join(turn, from, join);
+            group.join(context, from, join);
         }
-        if is_new && turn.records.len() == before {
+        if is_new && context.records.len() == before {
             // Kafka writes the record of a new group on the first JoinGroup, even if the member is refused.
             // The next expiry check deletes the group if it is still empty.
-            let value = GroupSnapshot { state_since_ms: Some(turn.wall_ms()), ..GroupSnapshot::default() };
-            turn.records.push(Record::Group { group: self.id.clone(), value });
+            let value = GroupSnapshot { state_since_ms: Some(context.wall_ms()), ..GroupSnapshot::default() };
+            context.records.push(Record::Group { group: self.id.clone(), value });
         }
         Ok(())
     }

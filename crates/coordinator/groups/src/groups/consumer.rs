@@ -25,25 +25,25 @@ impl Groups {
                 }
                 let id = heartbeat.member.group_id.clone();
                 let is_new = !self.groups.contains_key(&heartbeat.member.group_id);
-                let (mut decision, answer) =
-                    self.change(ctx, &id, |group, turn| group.consumer_heartbeat(turn, heartbeat, is_new));
-                decision.responses.push((from, GroupResponse::ConsumerHeartbeat(answer)));
+                let (mut decision, result) = self
+                    .change(ctx, &id, |group, context| group.consumer_heartbeat(context, heartbeat, is_new));
+                decision.responses.push((from, GroupResponse::ConsumerHeartbeat(result)));
                 decision
             }
             ConsumerCommand::Describe(group) => {
                 Decision::answer(from, GroupResponse::ConsumerDescribe(self.describe_consumers(&group.0)))
             }
             ConsumerCommand::Assigned(assigned) => {
-                self.on_group(ctx, &assigned.group_id.clone(), |group, turn| {
+                self.on_group(ctx, &assigned.group_id.clone(), |group, context| {
                     if let GroupMembership::Consumer(group) = &mut group.members {
-                        group.assigned(turn, assigned);
+                        group.apply_computed_assignment(context, assigned);
                     }
                 })
             }
             ConsumerCommand::Resolved(resolved) => {
-                self.on_group(ctx, &resolved.group_id.clone(), |group, turn| {
+                self.on_group(ctx, &resolved.group_id.clone(), |group, context| {
                     if let GroupMembership::Consumer(group) = &mut group.members {
-                        group.resolved(turn, resolved);
+                        group.resolved(context, resolved);
                     }
                 })
             }
@@ -66,23 +66,23 @@ impl Group {
     /// consumer group. `is_new` is true if the group did not exist before this request.
     fn consumer_heartbeat(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         heartbeat: ConsumerHeartbeat,
         is_new: bool,
     ) -> Result<ConsumerHeartbeatResult, ApiError> {
         let member = &heartbeat.member;
         if member.joins() && !is_new && !self.members.is_empty() {
-            self.upgrade(turn)?;
+            self.upgrade(context)?;
         }
-        self.open_modern(turn, GroupType::Consumer, member, is_new)?;
+        self.open_modern(context, GroupType::Consumer, member, is_new)?;
         let GroupMembership::Consumer(group) = &mut self.members else {
             return Err(GroupType::Consumer.mismatch(&self.id));
         };
         if !member.leaves() {
-            return group.heartbeat(turn, heartbeat);
+            return group.heartbeat(context, heartbeat);
         }
-        if group.leave(turn, member)? {
-            self.remove_consumers(turn, std::slice::from_ref(&member.member_id), "it has left");
+        if group.leave(context, member)? {
+            self.remove_consumers(context, std::slice::from_ref(&member.member_id), "it has left");
         }
         Ok(member.leave_response())
     }

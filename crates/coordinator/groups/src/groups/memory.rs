@@ -15,7 +15,7 @@ use crate::{
 
 impl Groups {
     pub(super) fn count_memory(&self) -> usize {
-        self.groups.values().map(Group::memory).sum::<usize>() + self.open.memory()
+        self.groups.values().map(Group::memory).sum::<usize>() + self.open_transactions.memory()
     }
 
     /// Estimates the size in bytes of the group that `command` creates, with its first member or offsets.
@@ -24,15 +24,18 @@ impl Groups {
     pub(super) fn growth_of(&self, command: &Command) -> usize {
         match command {
             Command::Classic(ClassicCommand::Join(join)) => self.growth_of_join(join),
-            Command::Consumer(ConsumerCommand::Heartbeat(beat)) => {
-                self.growth_of_beat(&beat.member, &|| beat.topics.as_deref().map_or(0, memory::texts))
-            }
-            Command::Share(ShareCommand::Heartbeat(beat)) => {
-                self.growth_of_beat(&beat.member, &|| beat.topics.as_deref().map_or(0, memory::texts))
-            }
-            Command::Streams(StreamsCommand::Heartbeat(beat)) => {
-                self.growth_of_beat(&beat.member, &|| beat.topology.as_deref().map_or(0, topology_memory))
-            }
+            Command::Consumer(ConsumerCommand::Heartbeat(heartbeat)) => self
+                .growth_of_heartbeat(&heartbeat.member, &|| {
+                    heartbeat.topics.as_deref().map_or(0, memory::texts)
+                }),
+            Command::Share(ShareCommand::Heartbeat(heartbeat)) => self
+                .growth_of_heartbeat(&heartbeat.member, &|| {
+                    heartbeat.topics.as_deref().map_or(0, memory::texts)
+                }),
+            Command::Streams(StreamsCommand::Heartbeat(heartbeat)) => self
+                .growth_of_heartbeat(&heartbeat.member, &|| {
+                    heartbeat.topology.as_deref().map_or(0, topology_memory)
+                }),
             Command::Share(ShareCommand::AlterOffsets(alter)) => self.if_new(&alter.group_id, &|| 0),
             Command::Offsets(OffsetsCommand::Commit(commit)) => self.growth_of_commit(commit),
             Command::Offsets(OffsetsCommand::TxnCommit(txn)) => self.growth_of_commit(&txn.commit),
@@ -55,7 +58,7 @@ impl Groups {
 
     /// `subscription` estimates the bytes of the member's topics or topology. It is only called for a new
     /// group.
-    fn growth_of_beat(&self, member: &MemberHeartbeat, subscription: &dyn Fn() -> usize) -> usize {
+    fn growth_of_heartbeat(&self, member: &MemberHeartbeat, subscription: &dyn Fn() -> usize) -> usize {
         if !member.joins() {
             return 0;
         }

@@ -26,15 +26,16 @@ impl Groups {
                 Decision::answer(from, GroupResponse::OffsetFetch(self.fetch(&fetch)))
             }
             OffsetsCommand::Positions(FetchBackupOffsets(id)) => {
-                let topics = self.groups.get(&id).map(|group| group.offsets.positions()).unwrap_or_default();
+                let topics =
+                    self.groups.get(&id).map(|group| group.offsets.fetch_for_backup()).unwrap_or_default();
                 Decision::answer(
                     from,
                     GroupResponse::OffsetFetch(OffsetFetchResult { error: ErrorCode::NONE, topics }),
                 )
             }
             OffsetsCommand::Delete(delete) => self.delete_offsets(ctx, from, &delete),
-            OffsetsCommand::Copy(copy) => self.copy_offsets(ctx, from, &copy),
-            OffsetsCommand::Lower(lower) => self.lower_offsets(ctx, from, &lower),
+            OffsetsCommand::Copy(copy) => self.commit_mirrored_offsets(ctx, from, &copy),
+            OffsetsCommand::Lower(lower) => self.cap_mirrored_offsets(ctx, from, &lower),
         }
     }
 
@@ -57,34 +58,34 @@ impl Groups {
             None if commit.knows_member_epochs => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             None => Err(ErrorCode::ILLEGAL_GENERATION),
         };
-        let mut turn = self.shared.turn(ctx);
+        let mut context = self.shared.begin_decision(ctx);
         let (error, topics) = match valid.and_then(|()| offsets::check_size(commit)) {
             Err(error) => (error, Vec::new()),
             Ok(()) => {
                 if let (Some(GroupMembership::Classic(group)), None) = (members, producer) {
-                    group.restart_session_after_commit(&mut turn, &commit.member_id);
+                    group.restart_session_after_commit(&mut context, &commit.member_id);
                 }
-                let errors = offsets::commit(&mut turn, commit);
+                let errors = offsets::commit(&mut context, commit);
                 // If later commits postpone the expiry, this check schedules the next one.
-                let in_ms = commit.retention_time_ms.unwrap_or(turn.config.offsets_retention_ms);
+                let in_ms = commit.retention_time_ms.unwrap_or(context.config.offsets_retention_ms);
                 // A commit without records creates no group, so a timer for it would use memory that is not
                 // accounted for.
-                if !turn.records.is_empty() {
-                    turn.check_expiry_within(&commit.group_id, in_ms);
+                if !context.records.is_empty() {
+                    context.check_expiry_within(&commit.group_id, in_ms);
                 }
                 (ErrorCode::NONE, errors)
             }
         };
         if let Some(producer) = producer {
-            let offsets = std::mem::take(&mut turn.records).into_iter().map(Box::new);
-            turn.records.extend(offsets.map(|offset| Record::TransactionalOffset { producer, offset }));
+            let offsets = std::mem::take(&mut context.records).into_iter().map(Box::new);
+            context.records.extend(offsets.map(|offset| Record::TransactionalOffset { producer, offset }));
         }
         let first_commit_group = (is_first && error == ErrorCode::NONE).then(|| commit.group_id.clone());
-        turn.answer(
+        context.respond(
             from,
             GroupResponse::OffsetCommit(OffsetCommitResult { error, topics, first_commit_group }),
         );
-        turn.finish()
+        context.finish()
     }
 
     /// Writes a transaction's marker, which commits or discards the offsets in that transaction.
@@ -94,23 +95,23 @@ impl Groups {
         from: RequestToken,
         end: &EndTransaction,
     ) -> GroupDecision {
-        let mut turn = self.shared.turn(ctx);
+        let mut context = self.shared.begin_decision(ctx);
         // Offsets in open transactions do not expire, so these groups may have no expiry check scheduled.
-        for group in self.open.groups(end.producer.0) {
-            turn.check_expiry_within(group, 0);
+        for group in self.open_transactions.groups(end.producer.0) {
+            context.check_expiry_within(group, 0);
         }
-        turn.records.push(Record::TransactionEnd { producer: end.producer, marker: end.marker });
-        turn.answer(from, GroupResponse::Done(ErrorCode::NONE));
-        turn.finish()
+        context.records.push(Record::TransactionEnd { producer: end.producer, marker: end.marker });
+        context.respond(from, GroupResponse::Done(ErrorCode::NONE));
+        context.finish()
     }
 
     pub(crate) fn fetch(&self, fetch: &OffsetFetch) -> OffsetFetchResult {
         let group = self.groups.get(&fetch.group_id);
-        let nothing = OffsetTable::default();
+        let no_offsets = OffsetTable::default();
         if let Some(Err(error)) = group.map(|group| group.members.validate_fetch(fetch)) {
             return OffsetFetchResult { error, topics: Vec::new() };
         }
-        let offsets = group.map_or(&nothing, |group| &group.offsets);
+        let offsets = group.map_or(&no_offsets, |group| &group.offsets);
         let topics = match &fetch.topics {
             Some(topics) => offsets.fetch(topics, fetch.require_stable),
             None => offsets.fetch_all(fetch.require_stable),
@@ -124,17 +125,17 @@ impl Groups {
         from: RequestToken,
         delete: &OffsetDelete,
     ) -> GroupDecision {
-        let mut turn = self.shared.turn(ctx);
+        let mut context = self.shared.begin_decision(ctx);
         let deleted = match self.groups.get(&delete.group_id) {
             _ if delete.group_id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID),
             None => Err(ErrorCode::GROUP_ID_NOT_FOUND),
-            Some(group) => group.delete_offsets(&mut turn, &delete.topics),
+            Some(group) => group.delete_offsets(&mut context, &delete.topics),
         };
-        let answer = match deleted {
+        let result = match deleted {
             Ok(topics) => OffsetDeleteResult { error: ErrorCode::NONE, topics },
             Err(error) => OffsetDeleteResult { error, topics: Vec::new() },
         };
-        turn.answer(from, GroupResponse::OffsetDelete(answer));
-        turn.finish()
+        context.respond(from, GroupResponse::OffsetDelete(result));
+        context.finish()
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct OpenTransactions {
     by_producer: HashMap<ProducerId, HashMap<OffsetKey, PendingOffset>>,
     /// Number of offset commits seen in the log so far. It orders the commits: [`PendingOffset::at`] is its
     /// value when that offset was written.
-    written: u64,
+    commit_count: u64,
 }
 
 /// An offset in an open transaction.
@@ -36,7 +36,7 @@ pub(crate) type OffsetKey = (Arc<str>, Arc<str>, i32);
 impl OpenTransactions {
     /// Returns the groups for which a transaction has offsets. A group may be repeated.
     pub(crate) fn groups(&self, producer: ProducerId) -> impl Iterator<Item = &Arc<str>> {
-        self.by_producer.get(&producer).into_iter().flat_map(|written| written.keys().map(|key| &key.0))
+        self.by_producer.get(&producer).into_iter().flat_map(|offsets| offsets.keys().map(|key| &key.0))
     }
 
     /// Estimates the bytes of all offsets in open transactions.
@@ -55,20 +55,20 @@ impl OpenTransactions {
         key: OffsetKey,
         value: CommittedOffset,
     ) -> Option<PendingOffset> {
-        self.written += 1;
-        let pending = PendingOffset { at: self.written, value: Some(value) };
+        self.commit_count += 1;
+        let pending = PendingOffset { at: self.commit_count, value: Some(value) };
         self.by_producer.entry(producer).or_default().insert(key, pending)
     }
 
     /// Drops offsets of open transactions that were written before the committed offset at `at`.
     fn supersede(&mut self, key: &OffsetKey, at: u64) {
-        let open = self.by_producer.values_mut().filter_map(|written| written.get_mut(key));
+        let open = self.by_producer.values_mut().filter_map(|offsets| offsets.get_mut(key));
         open.filter(|pending| pending.at < at).for_each(|pending| pending.value = None);
     }
 
     /// Drops the offsets that open transactions have for this partition. Returns how many there were.
     fn forget(&mut self, key: &OffsetKey) -> usize {
-        self.by_producer.values_mut().filter_map(|written| written.remove(key)).count()
+        self.by_producer.values_mut().filter_map(|offsets| offsets.remove(key)).count()
     }
 }
 
@@ -82,7 +82,7 @@ impl Groups {
             | Record::Streams(..)
             | Record::Share(..) => self.replay_members(record),
             Record::Offset { group, topic, partition, value } => {
-                self.committed((group, topic, partition), value)
+                self.apply_committed_offset((group, topic, partition), value)
             }
             Record::OffsetTombstone { group, topic, partition } => {
                 self.replay_tombstone(&(group, topic, partition));
@@ -123,23 +123,23 @@ impl Groups {
     }
 
     /// Applies a committed offset.
-    pub(crate) fn committed(&mut self, key: OffsetKey, value: CommittedOffset) {
-        self.open.written += 1;
-        self.replay_commit(key, self.open.written, value);
+    pub(crate) fn apply_committed_offset(&mut self, key: OffsetKey, value: CommittedOffset) {
+        self.open_transactions.commit_count += 1;
+        self.replay_commit(key, self.open_transactions.commit_count, value);
     }
 
     /// Applies a record that belongs to a transaction.
     pub fn replay_transactional(&mut self, producer: ProducerId, record: Record) {
         let Record::Offset { group, topic, partition, value } = record else { return self.replay(record) };
         let key = (group, topic, partition);
-        if self.open.write(producer, key.clone(), value).is_none() {
+        if self.open_transactions.write(producer, key.clone(), value).is_none() {
             self.group_or_new(&key.0).offsets.mark_unstable(&key.1, partition, true);
         }
     }
 
     /// Applies the marker that ends a transaction.
     pub fn replay_marker(&mut self, producer: ProducerId, committed: bool) {
-        for (key, pending) in self.open.by_producer.remove(&producer).unwrap_or_default() {
+        for (key, pending) in self.open_transactions.by_producer.remove(&producer).unwrap_or_default() {
             self.group_or_new(&key.0).offsets.mark_unstable(&key.1, key.2, false);
             let group = key.0.clone();
             if let Some(value) = pending.value
@@ -156,7 +156,7 @@ impl Groups {
         let offsets = &mut self.group_or_new(&key.0).offsets;
         offsets.set(&key.1, key.2, value);
         if offsets.is_unstable(&key.1, key.2) {
-            self.open.supersede(&key, at);
+            self.open_transactions.supersede(&key, at);
         }
     }
 
@@ -170,7 +170,7 @@ impl Groups {
         let Some(entry) = self.groups.get_mut(&key.0) else { return };
         entry.offsets.remove(&key.1, key.2);
         if entry.offsets.is_unstable(&key.1, key.2) {
-            for _ in 0..self.open.forget(key) {
+            for _ in 0..self.open_transactions.forget(key) {
                 entry.offsets.mark_unstable(&key.1, key.2, false);
             }
         }
@@ -178,11 +178,11 @@ impl Groups {
 
     /// Removes a group without offsets if it was deleted, or if it never had members.
     fn remove_if_empty(&mut self, group: &Arc<str>) {
-        let nothing = |entry: &Group| {
+        let is_unused = |entry: &Group| {
             entry.offsets.is_empty()
                 && matches!(&entry.members, GroupMembership::Classic(it) if it.protocol_type.is_none())
         };
-        if self.groups.get(group).is_some_and(nothing) {
+        if self.groups.get(group).is_some_and(is_unused) {
             self.groups.remove(group);
         }
     }

@@ -31,7 +31,7 @@ pub(super) struct UndoJournal {
     /// The members for each [`Undo::Restore`], in the same order.
     pub(super) replaced: Vec<GroupMembership>,
     /// The missing tombstones that the decision writes.
-    pub(super) repair: Option<Vec<Record>>,
+    pub(super) missing_tombstones: Option<Vec<Record>>,
 }
 
 impl UndoJournal {
@@ -40,13 +40,13 @@ impl UndoJournal {
         &mut self,
         first: usize,
         groups: &mut HashMap<Arc<str>, Group>,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
     ) {
         let Some(group) = groups.get_mut(&self.group) else { return };
         let undone = self.undo.split_off(self.undo.partition_point(|(index, _)| *index < first));
         // A failed request has changed at most a member's metadata. Undoing only that must not restart the
         // group's timers and background work.
-        let is_slight = undone.iter().all(|(_, undo)| {
+        let is_metadata_only = undone.iter().all(|(_, undo)| {
             matches!(
                 undo,
                 Undo::Apply(
@@ -71,12 +71,12 @@ impl UndoJournal {
                 }
                 Undo::Restore => {
                     let members = self.replaced.pop().expect("each change of type has kept the members");
-                    mem::replace(&mut group.members, members).stop(turn);
+                    mem::replace(&mut group.members, members).stop(context);
                     is_restored = true;
                 }
                 Undo::Remove => {
-                    group.members.stop(turn);
-                    turn.timers.cancel(&Timer::Expiry(self.group.clone()));
+                    group.members.stop(context);
+                    context.timers.cancel(&Timer::Expiry(self.group.clone()));
                     groups.remove(&self.group);
                     return;
                 }
@@ -84,16 +84,16 @@ impl UndoJournal {
         }
         match &mut group.members {
             members if is_restored => {
-                members.start_timers(turn);
+                members.start_timers(context);
                 // The downgrade also canceled the timer that removes inconsistent members.
                 if let GroupMembership::Consumer(restored) = members {
-                    restored.expel_inconsistent(turn);
+                    restored.expel_inconsistent(context);
                 }
-                group.schedule_expiry(turn);
+                group.schedule_expiry(context);
             }
-            GroupMembership::Consumer(group) if !is_slight => group.resume(turn, &ids),
-            GroupMembership::Streams(group) if !is_slight => group.resume(turn, &ids),
-            GroupMembership::Share(group) if !is_slight => group.resume(turn, &ids),
+            GroupMembership::Consumer(group) if !is_metadata_only => group.resume(context, &ids),
+            GroupMembership::Streams(group) if !is_metadata_only => group.resume(context, &ids),
+            GroupMembership::Share(group) if !is_metadata_only => group.resume(context, &ids),
             _ => {}
         }
     }
@@ -107,19 +107,21 @@ impl Groups {
         decision: GroupDecision,
         error: ErrorCode,
     ) -> GroupDecision {
-        let mut turn = self.shared.turn(ctx);
-        turn.answers
-            .extend(decision.responses.into_iter().map(|(token, answer)| (token, answer.failed(error))));
-        if let Some(missing) = self.journal.repair.take() {
+        let mut context = self.shared.begin_decision(ctx);
+        context
+            .responses
+            .extend(decision.responses.into_iter().map(|(token, response)| (token, response.failed(error))));
+        if let Some(missing) = self.journal.missing_tombstones.take() {
             self.missing_tombstones.insert(self.journal.group.clone(), missing);
-            turn.timers
-                .set(Timer::MissingTombstones(self.journal.group.clone()), turn.after(REPAIR_PAUSE_MS));
-            return turn.finish();
+            context
+                .timers
+                .set(Timer::MissingTombstones(self.journal.group.clone()), context.after(REPAIR_PAUSE_MS));
+            return context.finish();
         }
         if !self.journal.undo.is_empty() {
-            for (_, answer) in &mut turn.answers {
+            for (_, response) in &mut context.responses {
                 // A new member id is undone too, so the client must not learn it.
-                if let GroupResponse::Join(join) = answer {
+                if let GroupResponse::Join(join) = response {
                     join.member_id = Arc::default();
                 }
             }
@@ -128,11 +130,11 @@ impl Groups {
             && let Some(GroupMembership::Share(group)) =
                 self.groups.get_mut(id).map(|group| &mut group.members)
         {
-            group.cancel_refused_job(&mut turn, &decision.records, error);
+            group.cancel_refused_job(&mut context, &decision.records, error);
         }
         let accepted = self.journal.records.saturating_sub(decision.records.len());
         let changed_type = self.journal.undo.iter().any(|(_, undo)| matches!(undo, Undo::Restore));
-        self.journal.undo_from(accepted, &mut self.groups, &mut turn);
+        self.journal.undo_from(accepted, &mut self.groups, &mut context);
         // `UNKNOWN_SERVER_ERROR` is the code for a batch that is too large. If a large assignment was refused
         // with it, pause reconciliation instead of retrying on every heartbeat.
         let is_large = |record: &Record| match record {
@@ -149,9 +151,9 @@ impl Groups {
         };
         if error == ErrorCode::UNKNOWN_SERVER_ERROR && decision.records.iter().any(is_large) {
             match self.groups.get_mut(&self.journal.group).map(|group| &mut group.members) {
-                Some(GroupMembership::Consumer(group)) => group.pause(&turn),
-                Some(GroupMembership::Streams(group)) => group.pause(&turn),
-                Some(GroupMembership::Share(group)) => group.pause(&turn),
+                Some(GroupMembership::Consumer(group)) => group.pause(&context),
+                Some(GroupMembership::Streams(group)) => group.pause(&context),
+                Some(GroupMembership::Share(group)) => group.pause(&context),
                 _ => {}
             }
         }
@@ -162,11 +164,11 @@ impl Groups {
                     && let Some(GroupMembership::Classic(group)) =
                         self.groups.get_mut(group).map(|it| &mut it.members)
                 {
-                    group.on_record_refused(&mut turn);
+                    group.on_record_refused(&mut context);
                 }
             }
         }
-        turn.finish()
+        context.finish()
     }
 
     /// Writes the missing tombstones for the keys of a group's earlier types. Otherwise these keys would
@@ -175,22 +177,26 @@ impl Groups {
     /// Kafka rejects a tombstone whose type differs from the group's current type. The current group is
     /// therefore deleted first, and written again after the missing tombstones.
     pub(super) fn write_missing_tombstones(&mut self, ctx: &mut Ctx<'_>, id: &Arc<str>) -> GroupDecision {
-        let mut turn = self.shared.turn(ctx);
+        let mut context = self.shared.begin_decision(ctx);
         let members = self.groups.get(id).map(|group| &group.members).filter(|it| it.has_records());
         if matches!(members, Some(GroupMembership::Classic(it)) if !matches!(it.state, ClassicGroupState::Stable | ClassicGroupState::Empty))
         {
             // Retry later, because the state of an unfinished rebalance must not be written to the log.
-            turn.timers.set(Timer::MissingTombstones(id.clone()), turn.after(REPAIR_PAUSE_MS));
+            context.timers.set(Timer::MissingTombstones(id.clone()), context.after(REPAIR_PAUSE_MS));
         } else if let Some(missing) = self.missing_tombstones.remove(id).filter(|missing| !missing.is_empty())
         {
-            turn.log_lines.push(format!(
+            context.log_lines.push(format!(
                 "Deleting {} stale records that group {id} left behind when it changed its type",
                 missing.len()
             ));
-            turn.records.extend(members.iter().flat_map(|it| it.tombstones()).chain(missing.clone()));
-            turn.records.extend(members.iter().flat_map(|it| it.records()));
-            self.journal = UndoJournal { group: id.clone(), repair: Some(missing), ..UndoJournal::default() };
+            context.records.extend(members.iter().flat_map(|it| it.tombstones()).chain(missing.clone()));
+            context.records.extend(members.iter().flat_map(|it| it.records()));
+            self.journal = UndoJournal {
+                group: id.clone(),
+                missing_tombstones: Some(missing),
+                ..UndoJournal::default()
+            };
         }
-        turn.finish()
+        context.finish()
     }
 }

@@ -35,7 +35,8 @@ impl Groups {
                 Decision::answer(from, GroupResponse::ShareDescribe(self.share_group(&id).map(described)))
             }
             ShareCommand::HasMember(HasShareMember { group_id, member_id }) => {
-                let has = self.share_group(&group_id).is_ok_and(|it| it.profiles.contains_key(&member_id));
+                let has =
+                    self.share_group(&group_id).is_ok_and(|it| it.member_metadata.contains_key(&member_id));
                 Decision::answer(from, GroupResponse::ShareMember(Ok(has)))
             }
             ShareCommand::Partitions(InitializedPartitions(id)) => {
@@ -46,19 +47,22 @@ impl Groups {
                 Decision::answer(from, GroupResponse::SharePartitions(topics))
             }
             ShareCommand::AlterOffsets(alter) => self.alter_share_offsets(ctx, from, alter),
-            ShareCommand::DeleteOffsets(DeleteShareOffsets { group_id, topics }) => self.ask_share(
-                ctx,
-                &group_id,
-                PendingAdminRequest { from, request: AdminRequest::DeleteOffsets(topics) },
-            ),
+            ShareCommand::DeleteOffsets(DeleteShareOffsets { group_id, topics }) => self
+                .enqueue_admin_request(
+                    ctx,
+                    &group_id,
+                    PendingAdminRequest { from, request: AdminRequest::DeleteOffsets(topics) },
+                ),
             ShareCommand::Assigned(assigned) => {
-                self.on_group(ctx, &assigned.group_id.clone(), |group, turn| {
-                    group.on_share(turn, |group, turn| group.assigned(turn, assigned));
+                self.on_group(ctx, &assigned.group_id.clone(), |group, context| {
+                    group.on_share(context, |group, context| {
+                        group.apply_computed_assignment(context, assigned)
+                    });
                 })
             }
             ShareCommand::StateChanged(result) => {
-                self.on_group(ctx, &result.group_id.clone(), |group, turn| {
-                    group.on_share(turn, |group, turn| group.finish_job(turn, result));
+                self.on_group(ctx, &result.group_id.clone(), |group, context| {
+                    group.on_share(context, |group, context| group.finish_job(context, result));
                 })
             }
         }
@@ -78,7 +82,7 @@ impl Groups {
         from: RequestToken,
         id: &Arc<str>,
     ) -> GroupDecision {
-        self.ask_share(ctx, id, PendingAdminRequest { from, request: AdminRequest::DeleteGroup })
+        self.enqueue_admin_request(ctx, id, PendingAdminRequest { from, request: AdminRequest::DeleteGroup })
     }
 
     /// Handles AlterShareGroupOffsets. A missing group is created, unless the request has no partitions.
@@ -94,24 +98,31 @@ impl Groups {
         if is_new && topics.is_empty() {
             return Decision::answer(from, GroupResponse::ShareOffsetsAlter(Ok(BTreeMap::new())));
         }
-        let asked = PendingAdminRequest { from, request: AdminRequest::AlterOffsets(topics) };
+        let pending = PendingAdminRequest { from, request: AdminRequest::AlterOffsets(topics) };
         if !is_new {
-            return self.ask_share(ctx, &group_id, asked);
+            return self.enqueue_admin_request(ctx, &group_id, pending);
         }
-        let create = |group: &mut Group, turn: &mut DecisionContext<'_, '_>| {
+        let create = |group: &mut Group, context: &mut DecisionContext<'_, '_>| {
             group.members = GroupMembership::new(GroupType::Share, &group.id);
-            group.on_share(turn, |group, turn| group.enqueue(turn, asked));
+            group.on_share(context, |group, context| group.enqueue(context, pending));
             Ok(())
         };
         self.change(ctx, &group_id, create).0
     }
 
     /// Queues a request that needs the share coordinators in its group.
-    fn ask_share(&mut self, ctx: &mut Ctx<'_>, id: &Arc<str>, asked: PendingAdminRequest) -> GroupDecision {
+    fn enqueue_admin_request(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        id: &Arc<str>,
+        pending: PendingAdminRequest,
+    ) -> GroupDecision {
         if let Err(error) = self.share_group(id) {
-            return Decision::answer(asked.from, asked.request.refusal(error));
+            return Decision::answer(pending.from, pending.request.refusal(error));
         }
-        self.on_group(ctx, id, |group, turn| group.on_share(turn, |group, turn| group.enqueue(turn, asked)))
+        self.on_group(ctx, id, |group, context| {
+            group.on_share(context, |group, context| group.enqueue(context, pending))
+        })
     }
 
     /// Handles a ShareGroupHeartbeat. Only errors are returned here, because the group itself sends or delays
@@ -120,19 +131,20 @@ impl Groups {
         &mut self,
         ctx: &mut Ctx<'_>,
         from: RequestToken,
-        beat: &ShareHeartbeat,
+        heartbeat: &ShareHeartbeat,
     ) -> GroupDecision {
-        if let Err(error) = beat.check() {
+        if let Err(error) = heartbeat.check() {
             return Decision::answer(from, GroupResponse::ShareHeartbeat(Err(error)));
         }
-        let is_new = !self.groups.contains_key(&beat.member.group_id);
-        let (mut decision, result) = self.change(ctx, &beat.member.group_id, |group: &mut Group, turn| {
-            group.open_modern(turn, GroupType::Share, &beat.member, is_new)?;
-            match &mut group.members {
-                GroupMembership::Share(group) => group.heartbeat(turn, from, beat),
-                _ => Err(GroupType::Share.mismatch(&beat.member.group_id)),
-            }
-        });
+        let is_new = !self.groups.contains_key(&heartbeat.member.group_id);
+        let (mut decision, result) =
+            self.change(ctx, &heartbeat.member.group_id, |group: &mut Group, context| {
+                group.open_modern(context, GroupType::Share, &heartbeat.member, is_new)?;
+                match &mut group.members {
+                    GroupMembership::Share(group) => group.heartbeat(context, from, heartbeat),
+                    _ => Err(GroupType::Share.mismatch(&heartbeat.member.group_id)),
+                }
+            });
         decision
             .responses
             .extend(result.err().map(|error| (from, GroupResponse::ShareHeartbeat(Err(error)))));
@@ -146,26 +158,26 @@ impl Group {
     /// left to delete.
     fn on_share(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         rule: impl FnOnce(&mut ShareGroup, &mut DecisionContext<'_, '_>),
     ) {
         let GroupMembership::Share(group) = &mut self.members else { return };
-        rule(group, turn);
-        match group.advance(turn) {
+        rule(group, context);
+        match group.advance(context) {
             Some(deleter) => {
-                let error = self.delete(turn);
-                turn.answer(deleter, GroupResponse::Done(error));
+                let error = self.delete(context);
+                context.respond(deleter, GroupResponse::Done(error));
             }
-            None => group.answer_joins(turn, false),
+            None => group.answer_joins(context, false),
         }
     }
 
-    pub(crate) fn on_share_timer(&mut self, turn: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
-        self.on_share(turn, |group, turn| {
+    pub(crate) fn on_share_timer(&mut self, context: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
+        self.on_share(context, |group, context| {
             if *timer == ModernTimer::DelayedJoins {
-                group.answer_joins(turn, true);
-            } else if let Some((ids, reason)) = group.overdue(turn, timer) {
-                group.remove(turn, &ids, reason);
+                group.answer_joins(context, true);
+            } else if let Some((ids, reason)) = group.overdue(context, timer) {
+                group.remove(context, &ids, reason);
             }
         });
     }

@@ -24,14 +24,14 @@ impl Groups {
                 }
                 let id = &heartbeat.member.group_id;
                 let is_new = !self.groups.contains_key(&heartbeat.member.group_id);
-                let (mut decision, answer) = self.change(ctx, id, |group, turn| {
-                    group.open_modern(turn, GroupType::Streams, &heartbeat.member, is_new)?;
+                let (mut decision, result) = self.change(ctx, id, |group, context| {
+                    group.open_modern(context, GroupType::Streams, &heartbeat.member, is_new)?;
                     match &mut group.members {
-                        GroupMembership::Streams(group) => group.on_heartbeat(turn, &heartbeat, is_new),
+                        GroupMembership::Streams(group) => group.on_heartbeat(context, &heartbeat, is_new),
                         _ => Err(GroupType::Streams.mismatch(id)),
                     }
                 });
-                decision.responses.push((from, GroupResponse::StreamsHeartbeat(answer)));
+                decision.responses.push((from, GroupResponse::StreamsHeartbeat(result)));
                 decision
             }
             StreamsCommand::Describe(group) => {
@@ -44,9 +44,9 @@ impl Groups {
                 Decision::answer(from, GroupResponse::DescriptionUpdate(stored))
             }
             StreamsCommand::Assigned(assigned) => {
-                self.on_group(ctx, &assigned.group_id.clone(), |group, turn| {
+                self.on_group(ctx, &assigned.group_id.clone(), |group, context| {
                     if let GroupMembership::Streams(group) = &mut group.members {
-                        group.assigned(turn, assigned);
+                        group.apply_computed_assignment(context, assigned);
                     }
                 })
             }

@@ -127,8 +127,9 @@ impl World {
         let mut decision = self.with_ctx(|groups, ctx| groups.decide(ctx, token, command));
         if self.refuse && !decision.records.is_empty() {
             self.refuse = false;
-            decision = self
-                .with_ctx(|groups, ctx| groups.refused(ctx, decision, ErrorCode::COORDINATOR_NOT_AVAILABLE));
+            decision = self.with_ctx(|groups, ctx| {
+                groups.on_append_refused(ctx, decision, ErrorCode::COORDINATOR_NOT_AVAILABLE)
+            });
         }
         self.groups.accept(&decision.records);
         self.log.extend(decision.records);

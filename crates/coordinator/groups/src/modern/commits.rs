@@ -14,33 +14,34 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         commit: &OffsetCommit,
         in_transaction: bool,
     ) -> Result<(), ErrorCode> {
-        let sent = commit.generation_id;
+        let sent_epoch = commit.generation_id;
         let is_anonymous =
-            sent == NO_GENERATION && commit.member_id.is_empty() && commit.group_instance_id.is_none();
-        if (sent < 0 && self.is_empty()) || (is_anonymous && in_transaction) {
+            sent_epoch == NO_GENERATION && commit.member_id.is_empty() && commit.group_instance_id.is_none();
+        if (sent_epoch < 0 && self.is_empty()) || (is_anonymous && in_transaction) {
             return Ok(());
         }
-        let profile = self.profiles.get(&commit.member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        let is_classic = K::classic_session_ms(profile).is_some();
+        let metadata = self.member_metadata.get(&commit.member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        let is_classic = K::classic_session_ms(metadata).is_some();
         if !is_classic && !commit.knows_member_epochs && !in_transaction {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         let current = self.current(&commit.member_id);
-        let has_had = |item: K::Assignable| {
+        let owned_at_sent_epoch = |item: K::Assignable| {
             current
                 .assigned
                 .get(&item)
                 .or_else(|| current.revoking.get(&item))
-                .is_some_and(|since| *since <= sent)
+                .is_some_and(|since| *since <= sent_epoch)
         };
-        let has_had_all = || {
+        let owned_all = || {
             commit.topics.iter().all(|topic| {
                 topic.partitions.iter().all(|it| {
-                    K::required_for_commit(&self.type_state, topic, it.partition).is_some_and(has_had)
+                    K::required_for_commit(&self.type_state, topic, it.partition)
+                        .is_some_and(owned_at_sent_epoch)
                 })
             })
         };
-        if sent == current.epoch || (sent < current.epoch && has_had_all()) {
+        if sent_epoch == current.epoch || (sent_epoch < current.epoch && owned_all()) {
             Ok(())
         } else if is_classic || !commit.knows_member_epochs {
             Err(ErrorCode::ILLEGAL_GENERATION)
@@ -56,8 +57,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             return Ok(());
         }
         let id = fetch.member_id.as_deref().unwrap_or_default();
-        let profile = self.profiles.get(id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        match K::classic_session_ms(profile) {
+        let metadata = self.member_metadata.get(id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        match K::classic_session_ms(metadata) {
             _ if self.current(id).epoch == fetch.member_epoch => Ok(()),
             Some(_) => Err(ErrorCode::ILLEGAL_GENERATION),
             None => Err(ErrorCode::STALE_MEMBER_EPOCH),

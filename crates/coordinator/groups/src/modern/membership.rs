@@ -70,7 +70,7 @@ impl MemberHeartbeat {
 impl<K: GroupTypeRules> ModernGroup<K> {
     /// Returns the member of an instance id.
     pub(crate) fn static_member(&self, instance_id: Option<&Arc<str>>) -> Option<&Arc<str>> {
-        self.statics.get(instance_id?)
+        self.static_members.get(instance_id?)
     }
 
     /// Returns a member's metadata. With an instance id, `member_id` must be the member of that instance.
@@ -82,13 +82,17 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         match (instance_id, self.static_member(instance_id)) {
             (Some(_), None) => Err(ErrorCode::UNKNOWN_MEMBER_ID),
             (_, Some(owner)) if **owner != *member_id => Err(ErrorCode::FENCED_INSTANCE_ID),
-            _ => self.profiles.get(member_id).map(|profile| &**profile).ok_or(ErrorCode::UNKNOWN_MEMBER_ID),
+            _ => self
+                .member_metadata
+                .get(member_id)
+                .map(|member_metadata| &**member_metadata)
+                .ok_or(ErrorCode::UNKNOWN_MEMBER_ID),
         }
     }
 
     /// Runs [`check_member`](Self::check_member) for a heartbeat, and adds the error message for its
     /// response.
-    fn find(&self, member: &MemberHeartbeat) -> Result<(), ApiError> {
+    fn check_heartbeat_member(&self, member: &MemberHeartbeat) -> Result<(), ApiError> {
         let id = &member.member_id;
         let instance_id = member.instance_id.as_ref();
         let Err(code) = self.check_member(id, instance_id) else { return Ok(()) };
@@ -106,16 +110,16 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// partitions that the member reports as its own, if it sent any report.
     pub(crate) fn admit(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         member: &MemberHeartbeat,
         owned: Option<&BTreeSet<K::Assignable>>,
     ) -> Result<(), ApiError> {
-        self.check_no_expulsion(turn)?;
+        self.check_no_expulsion(context)?;
         // Epoch 0 is accepted in every state (KAFKA-19233).
         if member.joins() {
-            return self.prepare_join(turn, member, JoinProtocol::Heartbeat);
+            return self.prepare_join(context, member, JoinProtocol::Heartbeat);
         }
-        self.find(member)?;
+        self.check_heartbeat_member(member)?;
         let current = self.current(&member.member_id);
         let sent = member.member_epoch;
         // Accept the previous epoch, because the response with the new epoch may have been lost.
@@ -140,9 +144,13 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// Checks that the group may have one more member.
-    fn check_size(&self, turn: &DecisionContext<'_, '_>, member: &MemberHeartbeat) -> Result<(), ApiError> {
-        let max = K::config(turn.config).max_size;
-        let is_known = self.profiles.contains_key(&member.member_id)
+    fn check_size(
+        &self,
+        context: &DecisionContext<'_, '_>,
+        member: &MemberHeartbeat,
+    ) -> Result<(), ApiError> {
+        let max = K::config(context.config).max_size;
+        let is_known = self.member_metadata.contains_key(&member.member_id)
             || self.static_member(member.instance_id.as_ref()).is_some();
         if is_known || self.len() < max {
             return Ok(());
@@ -155,21 +163,22 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Prepares a join. A static member takes over the assignment of its predecessor.
     pub(crate) fn prepare_join(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         member: &MemberHeartbeat,
-        admission: JoinProtocol,
+        protocol: JoinProtocol,
     ) -> Result<(), ApiError> {
-        self.check_size(turn, member)?;
+        self.check_size(context, member)?;
         let new = &member.member_id;
         let old = self.static_member(member.instance_id.as_ref()).filter(|old| *old != new);
-        let Some((old, profile)) = old.and_then(|old| self.profiles.get_key_value(old)) else {
+        let Some((old, member_metadata)) = old.and_then(|old| self.member_metadata.get_key_value(old)) else {
             return Ok(());
         };
         let current = self.current(old);
         let old = old.clone();
-        let profile = profile.clone();
-        let is_released = current.epoch == STATIC_LEAVE_EPOCH || K::classic_session_ms(&profile).is_some();
-        if !is_released && admission == JoinProtocol::Heartbeat {
+        let member_metadata = member_metadata.clone();
+        let is_released =
+            current.epoch == STATIC_LEAVE_EPOCH || K::classic_session_ms(&member_metadata).is_some();
+        if !is_released && protocol == JoinProtocol::Heartbeat {
             let message = format!(
                 "Static member {new} with instance id {} cannot join the group because the instance id is owned by \
                  {old} member.",
@@ -177,23 +186,23 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             );
             return Err(ApiError::new(ErrorCode::UNRELEASED_INSTANCE_ID, message));
         }
-        if self.profiles.contains_key(new) {
-            self.remove(turn, std::slice::from_ref(new), "it has joined with another instance id");
+        if self.member_metadata.contains_key(new) {
+            self.remove(context, std::slice::from_ref(new), "it has joined with another instance id");
         }
-        turn.log_lines.push(format!("Static member {new} replaces member {old} in group {}", self.id));
+        context.log_lines.push(format!("Static member {new} replaces member {old} in group {}", self.id));
         let target = self.targets.get(&old).cloned().unwrap_or_default();
         let current = CurrentAssignment {
             epoch: JOIN_EPOCH,
             previous_epoch: JOIN_EPOCH,
             ..CurrentAssignment::clone(&current)
         };
-        self.erase(turn, &old);
-        self.put(turn, ModernRecord::Member(new.clone(), Some(profile)));
-        self.put(turn, ModernRecord::Target(new.clone(), Some(target)));
-        self.put(turn, ModernRecord::Current(new.clone(), Some(Arc::new(current))));
+        self.erase(context, &old);
+        self.put(context, ModernRecord::Member(new.clone(), Some(member_metadata)));
+        self.put(context, ModernRecord::Target(new.clone(), Some(target)));
+        self.put(context, ModernRecord::Current(new.clone(), Some(Arc::new(current))));
         // The predecessor's target could not be checked when the group was loaded, because a static member
         // that has left temporarily has no epoch.
-        self.replace_lost_target(turn, new);
+        self.replace_lost_target(context, new);
         // A running assignment computation still uses the old member id.
         self.is_job_stale = true;
         Ok(())
@@ -203,48 +212,51 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// metadata has changed, returns the previous value, which is empty for a new member.
     pub(crate) fn update(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         member: &MemberHeartbeat,
         change: impl FnOnce(&mut K::Details),
     ) -> Option<Arc<MemberMetadata<K>>> {
-        let former = self.profiles.get(&member.member_id).cloned();
-        let mut profile = former.as_deref().cloned().unwrap_or_default();
-        profile.instance_id = member.instance_id.clone().or(profile.instance_id);
-        profile.rack_id = member.rack_id.clone().or(profile.rack_id);
-        profile.rebalance_timeout_ms = member.rebalance_timeout_ms.unwrap_or(profile.rebalance_timeout_ms);
-        profile.client_id = member.client_id.clone();
-        profile.client_host = member.client_host.clone();
-        change(&mut profile.details);
-        if former.as_deref() == Some(&profile) {
+        let former = self.member_metadata.get(&member.member_id).cloned();
+        let mut member_metadata = former.as_deref().cloned().unwrap_or_default();
+        member_metadata.instance_id = member.instance_id.clone().or(member_metadata.instance_id);
+        member_metadata.rack_id = member.rack_id.clone().or(member_metadata.rack_id);
+        member_metadata.rebalance_timeout_ms =
+            member.rebalance_timeout_ms.unwrap_or(member_metadata.rebalance_timeout_ms);
+        member_metadata.client_id = member.client_id.clone();
+        member_metadata.client_host = member.client_host.clone();
+        change(&mut member_metadata.details);
+        if former.as_deref() == Some(&member_metadata) {
             return None;
         }
         if former.is_none() {
-            turn.log_lines.push(format!(
+            context.log_lines.push(format!(
                 "Member {} joins the {} group {}",
                 member.member_id,
                 K::TYPE.name(),
                 self.id
             ));
         }
-        self.put(turn, ModernRecord::Member(member.member_id.clone(), Some(Arc::new(profile))));
+        self.put(context, ModernRecord::Member(member.member_id.clone(), Some(Arc::new(member_metadata))));
         Some(former.unwrap_or_default())
     }
 
     /// Restarts the member's session, and returns the response to its heartbeat.
     pub(crate) fn complete_heartbeat(
         &self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         id: &Arc<str>,
-        tells_assignment: bool,
+        include_assignment: bool,
     ) -> MemberHeartbeatResult<K> {
-        self.restart_session(turn, id);
+        self.restart_session(context, id);
         let current = self.current(id);
-        let own_interval = turn.cluster.group_value(&self.id, K::KEYS.heartbeat_interval);
+        let interval_override = context.cluster.group_value(&self.id, K::KEYS.heartbeat_interval);
         MemberHeartbeatResult {
             member_id: id.clone(),
             member_epoch: current.epoch,
-            heartbeat_interval_ms: K::config(turn.config).heartbeat_interval_ms.with_override(own_interval),
-            assignment: tells_assignment.then_some(current),
+            heartbeat_interval_ms: K::config(context.config)
+                .heartbeat_interval_ms
+                .with_override(interval_override),
+            assignment: include_assignment.then_some(current),
         }
     }
 
@@ -252,12 +264,12 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// static member that leaves temporarily keeps its assignment until its session expires.
     pub(crate) fn leave(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         member: &MemberHeartbeat,
     ) -> Result<bool, ApiError> {
         let id = &member.member_id;
-        self.check_no_expulsion(turn)?;
-        self.find(member)?;
+        self.check_no_expulsion(context)?;
+        self.check_heartbeat_member(member)?;
         if member.member_epoch != STATIC_LEAVE_EPOCH {
             return Ok(true);
         }
@@ -267,33 +279,33 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         // The successor starts with epoch 0 and must be able to commit these partitions, so reset their
         // assignment epochs.
         current.assigned.values_mut().for_each(|epoch| *epoch = JOIN_EPOCH);
-        turn.log_lines.push(format!("Static member {id} has temporarily left group {}", self.id));
-        self.put(turn, ModernRecord::Current(id.clone(), Some(Arc::new(current))));
+        context.log_lines.push(format!("Static member {id} has temporarily left group {}", self.id));
+        self.put(context, ModernRecord::Current(id.clone(), Some(Arc::new(current))));
         Ok(false)
     }
 
     /// Removes members, and bumps the group epoch.
-    pub(crate) fn remove(&mut self, turn: &mut DecisionContext<'_, '_>, ids: &[Arc<str>], reason: &str) {
+    pub(crate) fn remove(&mut self, context: &mut DecisionContext<'_, '_>, ids: &[Arc<str>], reason: &str) {
         for id in ids {
-            turn.log_lines.push(format!("Removing member {id} from group {}, because {reason}", self.id));
-            self.erase(turn, id);
+            context.log_lines.push(format!("Removing member {id} from group {}, because {reason}", self.id));
+            self.erase(context, id);
         }
-        let topics_hash = K::clean_up(self, turn, ids);
+        let topics_hash = K::clean_up(self, context, ids);
         let metadata = self.epoch.as_ref().map(|epoch| epoch.metadata.clone()).unwrap_or_default();
-        self.next_epoch(turn, topics_hash, metadata);
+        self.bump_epoch(context, topics_hash, metadata);
         if self.is_empty() {
             self.put(
-                turn,
+                context,
                 ModernRecord::TargetEpoch(Some(TargetEpoch { epoch: self.group_epoch(), computed_at_ms: 0 })),
             );
             self.is_job_stale = true;
         }
-        turn.check_expiry_within(&self.id, 0);
+        context.check_expiry_within(&self.id, 0);
     }
 
     /// Writes a member's tombstones and cancels its timers, without bumping the group epoch.
-    fn erase(&mut self, turn: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
-        Self::member_tombstones(id).into_iter().for_each(|tombstone| self.put(turn, tombstone));
-        self.cancel_timers(turn, id);
+    fn erase(&mut self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+        Self::member_tombstones(id).into_iter().for_each(|tombstone| self.put(context, tombstone));
+        self.cancel_timers(context, id);
     }
 }

@@ -23,7 +23,7 @@ struct ReconcileStep<'a, K: GroupTypeRules> {
     group: &'a ModernGroup<K>,
     image: &'a Image,
     id: &'a str,
-    profile: &'a MemberMetadata<K>,
+    metadata: &'a MemberMetadata<K>,
     current: &'a CurrentAssignment<K>,
     /// The partitions that the member reports as owned. `None` if it sent no report, which confirms no
     /// revocation.
@@ -35,19 +35,25 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// `resubscribed` is true if the member may have unsubscribed from topics.
     pub(crate) fn reconcile(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         id: &Arc<str>,
         owned: Option<&BTreeSet<K::Assignable>>,
         resubscribed: bool,
     ) -> bool {
         let current = self.current(id);
-        let Some(profile) = self.profiles.get(id) else { return false };
-        let step =
-            ReconcileStep { group: self, image: &turn.cluster.image, id, profile, current: &current, owned };
+        let Some(metadata) = self.member_metadata.get(id) else { return false };
+        let step = ReconcileStep {
+            group: self,
+            image: &context.cluster.image,
+            id,
+            metadata,
+            current: &current,
+            owned,
+        };
 
         // A group is paused after the log has refused an assignment as too large. Members that are joining or
         // revoking partitions still advance.
-        let is_paused = self.paused_until.is_some_and(|until| turn.ctx.now < until)
+        let is_paused = self.paused_until.is_some_and(|until| context.ctx.now < until)
             && current.epoch > JOIN_EPOCH
             && current.revoking.is_empty();
         // A member that is revoking partitions does not advance until it confirms the revocation, even if its
@@ -62,14 +68,14 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         };
         let Some(next) = next.filter(|next| *next != *current) else { return false };
         debug_assert!(step.takes_only_free(&next), "member {id} gets a partition that another one still has");
-        if K::classic_session_ms(profile).is_none() {
-            self.cancel_rebalance_timer(turn, id);
+        if K::classic_session_ms(metadata).is_none() {
+            self.cancel_rebalance_timer(context, id);
             if !next.revoking.is_empty() {
-                self.start_rebalance_timer(turn, id);
+                self.start_rebalance_timer(context, id);
             }
         }
         let changed = next.assigned != current.assigned;
-        self.put(turn, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
+        self.put(context, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
         changed
     }
 
@@ -79,7 +85,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         let id = self.static_member(instance_id).unwrap_or(id);
         self.targets.get(id).is_some_and(|target| target.len() > MAX_INLINE_ASSIGNMENT_SIZE)
             || self
-                .currents
+                .current_assignments
                 .get(id)
                 .is_some_and(|it| it.assigned.len() + it.revoking.len() > MAX_INLINE_ASSIGNMENT_SIZE)
     }
@@ -117,8 +123,8 @@ impl<K: GroupTypeRules> ReconcileStep<'_, K> {
             .all(|item| self.group.other_holders(self.id, item).next().is_none())
     }
 
-    fn wants(&self, item: &K::Assignable) -> bool {
-        K::is_subscribed(&self.group.type_state, self.image, self.profile, item)
+    fn is_subscribed(&self, item: &K::Assignable) -> bool {
+        K::is_subscribed(&self.group.type_state, self.image, self.metadata, item)
     }
 
     /// Revokes the partitions of topics that the member has unsubscribed from. This needs no new target
@@ -126,7 +132,7 @@ impl<K: GroupTypeRules> ReconcileStep<'_, K> {
     fn without_dropped_topics(&self) -> Option<CurrentAssignment<K>> {
         let mut next = CurrentAssignment { previous_epoch: self.current.epoch, ..self.current.clone() };
         let mut revoking = next.revoking.clone();
-        revoking.extend(next.assigned.extract_if(.., |item, _| !self.wants(item)));
+        revoking.extend(next.assigned.extract_if(.., |item, _| !self.is_subscribed(item)));
         if next.assigned.len() == self.current.assigned.len() {
             return None;
         }
@@ -141,16 +147,16 @@ impl<K: GroupTypeRules> ReconcileStep<'_, K> {
     /// otherwise moves to the target epoch with those partitions of its target that are free.
     fn next(&self) -> CurrentAssignment<K> {
         let target = self.group.targets.get(self.id).into_iter().flat_map(|target| target.iter());
-        let target: Vec<&K::Assignable> = target.filter(|item| self.wants(item)).collect();
+        let target: Vec<&K::Assignable> = target.filter(|item| self.is_subscribed(item)).collect();
         let in_target = |item: &K::Assignable| target.binary_search_by(|it| (*it).cmp(item)).is_ok();
         let mut assigned = self.current.assigned.clone();
         // Keep a standby task that is about to get another role until it does, so that its local state is not
         // lost.
-        let is_bridge = |item: &K::Assignable| {
+        let is_changing_role = |item: &K::Assignable| {
             !K::is_exclusive(item) && K::other_roles(item).any(|copy| in_target(&copy))
         };
         let revoking: BTreeMap<_, _> =
-            assigned.extract_if(.., |item, _| !in_target(item) && !is_bridge(item)).collect_tree();
+            assigned.extract_if(.., |item, _| !in_target(item) && !is_changing_role(item)).collect_tree();
         let missing = target.iter().copied().filter(|item| !assigned.contains_key(item));
         let (blocked, free): (Vec<_>, Vec<_>) =
             missing.partition(|item| K::must_wait(self.group, self.id, item));

@@ -25,26 +25,27 @@ pub(crate) struct Assignor<K: GroupTypeRules> {
 
 impl<K: GroupTypeRules> ModernGroup<K> {
     /// Bumps the group epoch, which makes a new target assignment necessary.
-    pub(crate) fn next_epoch(
+    pub(crate) fn bump_epoch(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         topics_hash: i64,
         metadata: K::Metadata,
     ) {
         let epoch = self.group_epoch().saturating_add(1);
-        self.put(turn, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata })));
+        self.put(context, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata })));
     }
 
     /// Bumps the group epoch if the member owns a subscribed partition that is in no member's target. That
     /// means that a target record is missing from the log, and the partition would have no owner once the
     /// member revokes it.
-    pub(super) fn replace_lost_target(&mut self, turn: &mut DecisionContext<'_, '_>, id: &str) {
-        let Some(profile) = self.profiles.get(id) else { return };
+    pub(super) fn replace_lost_target(&mut self, context: &mut DecisionContext<'_, '_>, id: &str) {
+        let Some(member_metadata) = self.member_metadata.get(id) else { return };
         let current = self.current(id);
         let own_target = self.targets.get(id).cloned().unwrap_or_default();
         let mut extra = BTreeSet::new();
         for item in current.assigned.keys().filter(|item| !own_target.contains(*item)) {
-            if K::is_exclusive(item) && K::is_subscribed(&self.type_state, &turn.cluster.image, profile, item)
+            if K::is_exclusive(item)
+                && K::is_subscribed(&self.type_state, &context.cluster.image, member_metadata, item)
             {
                 extra.insert(item);
             }
@@ -58,48 +59,50 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         if !extra.is_empty() {
             let topics_hash = self.topics_hash();
             let metadata = self.epoch.as_ref().map(|epoch| epoch.metadata.clone()).unwrap_or_default();
-            self.next_epoch(turn, topics_hash, metadata);
+            self.bump_epoch(context, topics_hash, metadata);
         }
     }
 
     /// True while a target assignment is being computed.
     pub(crate) fn is_assigning(&self) -> bool {
-        self.job.is_some()
+        self.assignment_job.is_some()
     }
 
     /// True if a new target assignment is needed, but the last one is too recent (KIP-1263).
-    pub(crate) fn waits_for_interval(&self, turn: &DecisionContext<'_, '_>) -> bool {
+    pub(crate) fn waits_for_interval(&self, context: &DecisionContext<'_, '_>) -> bool {
         let Some(target) = self.target.filter(|target| target.epoch < self.group_epoch()) else {
             return false;
         };
-        let own = turn.cluster.group_value(&self.id, K::KEYS.assignment_interval);
-        let interval_ms = K::config(turn.config).assignment_interval_ms.with_override(own);
+        let group_override = context.cluster.group_value(&self.id, K::KEYS.assignment_interval);
+        let interval_ms = K::config(context.config).assignment_interval_ms.with_override(group_override);
         // Use the absolute value, because the timestamp can be in the future if the clock was set back or if
         // another broker wrote it.
-        let age_ms = turn.wall_ms().saturating_sub(target.computed_at_ms).saturating_abs();
+        let age_ms = context.wall_ms().saturating_sub(target.computed_at_ms).saturating_abs();
         target.computed_at_ms != 0 && age_ms < interval_ms.into()
     }
 
     /// Computes a new target assignment if the group needs one, or starts its computation.
-    pub(crate) fn assign(&mut self, turn: &mut DecisionContext<'_, '_>) {
-        if !self.waits_for_interval(turn) {
-            self.assign_now(turn);
+    pub(crate) fn assign(&mut self, context: &mut DecisionContext<'_, '_>) {
+        if !self.waits_for_interval(context) {
+            self.assign_now(context);
         }
     }
 
     /// Works like [`assign`](Self::assign), but does not wait for the assignment interval.
-    pub(crate) fn assign_now(&mut self, turn: &mut DecisionContext<'_, '_>) {
-        if self.target_epoch() >= self.group_epoch() || self.job.is_some() {
+    pub(crate) fn assign_now(&mut self, context: &mut DecisionContext<'_, '_>) {
+        if self.target_epoch() >= self.group_epoch() || self.assignment_job.is_some() {
             return;
         }
-        let Assignor { size, assign } = K::assignor(self, turn);
-        let own = turn.cluster.group_value::<String>(&self.id, K::KEYS.offload);
-        let may_offload =
-            own.map_or(K::config(turn.config).offloads_assignor, |own| own.eq_ignore_ascii_case("true"));
+        let Assignor { size, assign } = K::assignor(self, context);
+        let group_override = context.cluster.group_value::<String>(&self.id, K::KEYS.offload);
+        let may_offload = group_override
+            .map_or(K::config(context.config).offloads_assignor, |group_override| {
+                group_override.eq_ignore_ascii_case("true")
+            });
         let group_id = self.id.clone();
         let epoch = self.group_epoch();
         let members = self.members();
-        let job = (turn.ctx.rng)();
+        let job = (context.ctx.rng)();
         let run = move || {
             let targets = members.iter().zip(assign(&members));
             let targets = targets.map(|(member, items)| match items == *member.target {
@@ -108,33 +111,37 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             });
             ComputedAssignment { group_id: group_id.clone(), job, epoch, targets: targets.collect() }
         };
-        self.job = Some(job);
+        self.assignment_job = Some(job);
         self.is_job_stale = false;
         if size > MAX_INLINE_ASSIGNMENT_SIZE && may_offload {
-            turn.work.push(Work::compute(move || K::command(run())));
+            context.work.push(Work::compute(move || K::command(run())));
         } else {
-            self.assigned(turn, run());
+            self.apply_computed_assignment(context, run());
         }
     }
 
     /// Writes the records of a computed target assignment. If members have joined or left during the
     /// computation, the group epoch is already higher, so another assignment follows.
-    pub(crate) fn assigned(&mut self, turn: &mut DecisionContext<'_, '_>, assigned: ComputedAssignment<K>) {
-        if self.job.take_if(|job| *job == assigned.job).is_none() || self.is_job_stale {
+    pub(crate) fn apply_computed_assignment(
+        &mut self,
+        context: &mut DecisionContext<'_, '_>,
+        assigned: ComputedAssignment<K>,
+    ) {
+        if self.assignment_job.take_if(|job| *job == assigned.job).is_none() || self.is_job_stale {
             return;
         }
         let epoch = assigned.epoch;
         let members = assigned.targets.len();
         for (id, target) in assigned.targets {
-            if self.profiles.contains_key(&id) && self.targets.get(&id) != Some(&target) {
-                self.put(turn, ModernRecord::Target(id, Some(target)));
+            if self.member_metadata.contains_key(&id) && self.targets.get(&id) != Some(&target) {
+                self.put(context, ModernRecord::Target(id, Some(target)));
             }
         }
         self.put(
-            turn,
-            ModernRecord::TargetEpoch(Some(TargetEpoch { epoch, computed_at_ms: turn.wall_ms() })),
+            context,
+            ModernRecord::TargetEpoch(Some(TargetEpoch { epoch, computed_at_ms: context.wall_ms() })),
         );
-        turn.log_lines.push(format!(
+        context.log_lines.push(format!(
             "Computed the target assignment of group {} for epoch {epoch} and {members} members",
             self.id
         ));

@@ -23,94 +23,97 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// Returns the session timeout in milliseconds of the members that do not use the classic protocol.
-    pub(crate) fn session_timeout_ms(&self, turn: &DecisionContext<'_, '_>) -> i32 {
-        K::config(turn.config)
+    pub(crate) fn session_timeout_ms(&self, context: &DecisionContext<'_, '_>) -> i32 {
+        K::config(context.config)
             .session_timeout_ms
-            .with_override(turn.cluster.group_value(&self.id, K::KEYS.session_timeout))
+            .with_override(context.cluster.group_value(&self.id, K::KEYS.session_timeout))
     }
 
-    pub(crate) fn restart_session(&self, turn: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
-        let classic = self.profiles.get(id).and_then(|profile| K::classic_session_ms(profile));
-        let timeout_ms = classic.unwrap_or_else(|| self.session_timeout_ms(turn));
-        turn.timers.set(self.timer(ModernTimer::Session(id.clone())), turn.after(timeout_ms.into()));
+    pub(crate) fn restart_session(&self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+        let classic = self.member_metadata.get(id).and_then(|metadata| K::classic_session_ms(metadata));
+        let timeout_ms = classic.unwrap_or_else(|| self.session_timeout_ms(context));
+        context.timers.set(self.timer(ModernTimer::Session(id.clone())), context.after(timeout_ms.into()));
     }
 
     /// Starts the member's rebalance timeout, unless it runs already.
-    pub(crate) fn start_rebalance_timer(&self, turn: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+    pub(crate) fn start_rebalance_timer(&self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
         let timer = self.timer(ModernTimer::Rebalance(id.clone()));
-        if let (Some(profile), None) = (self.profiles.get(id), turn.timers.get(&timer)) {
-            turn.timers.set(timer, turn.after(profile.rebalance_timeout_ms.into()));
+        if let (Some(metadata), None) = (self.member_metadata.get(id), context.timers.get(&timer)) {
+            context.timers.set(timer, context.after(metadata.rebalance_timeout_ms.into()));
         }
     }
 
-    pub(crate) fn cancel_rebalance_timer(&self, turn: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
-        turn.timers.cancel(&self.timer(ModernTimer::Rebalance(id.clone())));
+    pub(crate) fn cancel_rebalance_timer(&self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+        context.timers.cancel(&self.timer(ModernTimer::Rebalance(id.clone())));
     }
 
-    pub(super) fn cancel_timers(&self, turn: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
-        turn.timers.cancel(&self.timer(ModernTimer::Session(id.clone())));
-        self.cancel_rebalance_timer(turn, id);
+    pub(super) fn cancel_timers(&self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+        context.timers.cancel(&self.timer(ModernTimer::Session(id.clone())));
+        self.cancel_rebalance_timer(context, id);
     }
 
     /// Starts the timers of all members, after they were loaded, converted or restored.
-    pub(crate) fn start_timers(&mut self, turn: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn start_timers(&mut self, context: &mut DecisionContext<'_, '_>) {
         let ids: Vec<Arc<str>> = self.ids().into_iter().cloned().collect();
-        self.resume(turn, &ids);
+        self.resume(context, &ids);
     }
 
     /// Starts the missing timers of these members. Background work may be based on another state of the
     /// group, so its results are discarded and it starts again.
-    pub(crate) fn resume(&mut self, turn: &mut DecisionContext<'_, '_>, ids: &[Arc<str>]) {
+    pub(crate) fn resume(&mut self, context: &mut DecisionContext<'_, '_>, ids: &[Arc<str>]) {
         self.is_job_stale = true;
         self.topics_version = None;
         K::reset_cached_state(&mut self.type_state);
         for id in ids.iter().filter(|id| self.has_member(id)) {
-            if turn.timers.get(&self.timer(ModernTimer::Session(id.clone()))).is_none() {
-                self.restart_session(turn, id);
+            if context.timers.get(&self.timer(ModernTimer::Session(id.clone()))).is_none() {
+                self.restart_session(context, id);
             }
             let timer = self.timer(ModernTimer::Rebalance(id.clone()));
-            if !self.current(id).revoking.is_empty() && turn.timers.get(&timer).is_none() {
-                let timeout_ms = self.profiles.get(id).map_or(0, |profile| profile.rebalance_timeout_ms);
-                turn.timers.set(timer, turn.after(timeout_ms.max(RETRY_MS).into()));
+            if !self.current(id).revoking.is_empty() && context.timers.get(&timer).is_none() {
+                let timeout_ms =
+                    self.member_metadata.get(id).map_or(0, |metadata| metadata.rebalance_timeout_ms);
+                context.timers.set(timer, context.after(timeout_ms.max(RETRY_MS).into()));
             }
         }
     }
 
     fn has_member(&self, id: &str) -> bool {
-        self.profiles.contains_key(id) || self.currents.contains_key(id) || self.targets.contains_key(id)
+        self.member_metadata.contains_key(id)
+            || self.current_assignments.contains_key(id)
+            || self.targets.contains_key(id)
     }
 
     /// Stops handing out partitions for a while, because a record was too large for the log. Every retry
     /// would be just as expensive for the shard.
-    pub(crate) fn pause(&mut self, turn: &DecisionContext<'_, '_>) {
-        self.paused_until = Some(turn.after(PAUSE_MS));
+    pub(crate) fn pause(&mut self, context: &DecisionContext<'_, '_>) {
+        self.paused_until = Some(context.after(PAUSE_MS));
     }
 
-    pub(crate) fn stop_timers(&self, turn: &mut DecisionContext<'_, '_>) {
-        self.ids().into_iter().for_each(|id| self.cancel_timers(turn, id));
+    pub(crate) fn stop_timers(&self, context: &mut DecisionContext<'_, '_>) {
+        self.ids().into_iter().for_each(|id| self.cancel_timers(context, id));
         for timer in [
             ModernTimer::Expulsion,
             ModernTimer::InitialDelay,
             ModernTimer::DelayedJoins,
             ModernTimer::StateJob,
         ] {
-            turn.timers.cancel(&self.timer(timer));
+            context.timers.cancel(&self.timer(timer));
         }
     }
 
     /// Schedules the immediate removal of the inconsistent members of a loaded group, which bumps the group
     /// epoch.
-    pub(crate) fn expel_inconsistent(&self, turn: &mut DecisionContext<'_, '_>) {
-        if self.currents.keys().any(|id| self.is_inconsistent(id)) {
-            turn.timers.set(self.timer(ModernTimer::Expulsion), turn.after(0));
+    pub(crate) fn expel_inconsistent(&self, context: &mut DecisionContext<'_, '_>) {
+        if self.current_assignments.keys().any(|id| self.is_inconsistent(id)) {
+            context.timers.set(self.timer(ModernTimer::Expulsion), context.after(0));
         }
     }
 
     /// Refuses a request while the removal of inconsistent members is pending. A new assignment would hide
     /// the inconsistency, and the member to be removed would keep using its partitions alongside their next
     /// owner.
-    pub(crate) fn check_no_expulsion(&self, turn: &DecisionContext<'_, '_>) -> Result<(), ApiError> {
-        match turn.timers.get(&self.timer(ModernTimer::Expulsion)) {
+    pub(crate) fn check_no_expulsion(&self, context: &DecisionContext<'_, '_>) -> Result<(), ApiError> {
+        match context.timers.get(&self.timer(ModernTimer::Expulsion)) {
             Some(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into()),
             None => Ok(()),
         }
@@ -120,7 +123,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// partitions, or if its process has another copy of one of its standby tasks. Only a corrupt log causes
     /// this.
     fn is_inconsistent(&self, id: &Arc<str>) -> bool {
-        let Some(current) = self.currents.get(id) else { return false };
+        let Some(current) = self.current_assignments.get(id) else { return false };
         let outranks = |other: &Arc<str>| (self.current(other).epoch, other) > (current.epoch, id);
         let is_contested = |item| match K::is_exclusive(item) {
             true => self.other_holders(id, item).any(outranks),
@@ -154,32 +157,34 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Returns the members that must be removed because a timer has expired, sorted, and the reason.
     pub(crate) fn overdue(
         &self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         timer: &ModernTimer,
     ) -> Option<(Vec<Arc<str>>, &'static str)> {
         match timer {
             // Postpone this removal while an expulsion is pending, because its new epoch would also hide the
             // inconsistency.
-            ModernTimer::Session(_) | ModernTimer::Rebalance(_) if self.check_no_expulsion(turn).is_err() => {
-                turn.timers.set(self.timer(timer.clone()), turn.after(RETRY_MS.into()));
+            ModernTimer::Session(_) | ModernTimer::Rebalance(_)
+                if self.check_no_expulsion(context).is_err() =>
+            {
+                context.timers.set(self.timer(timer.clone()), context.after(RETRY_MS.into()));
                 None
             }
             ModernTimer::Session(id) => {
                 self.has_member(id).then(|| (vec![id.clone()], "its session has expired"))
             }
             ModernTimer::Rebalance(id) => {
-                let is_classic = K::classic_session_ms(self.profiles.get(id)?).is_some();
+                let is_classic = K::classic_session_ms(self.member_metadata.get(id)?).is_some();
                 let is_late = is_classic || !self.current(id).revoking.is_empty();
                 is_late.then(|| (vec![id.clone()], "it has not finished the rebalance in time"))
             }
             ModernTimer::Expulsion => {
                 let ids: Vec<_> =
-                    self.currents.keys().filter(|id| self.is_inconsistent(id)).cloned().collect();
+                    self.current_assignments.keys().filter(|id| self.is_inconsistent(id)).cloned().collect();
                 if ids.is_empty() {
                     return None;
                 }
                 // Schedule a retry, because the log may refuse the removal.
-                turn.timers.set(self.timer(ModernTimer::Expulsion), turn.after(RETRY_MS.into()));
+                context.timers.set(self.timer(ModernTimer::Expulsion), context.after(RETRY_MS.into()));
                 Some((ids, "its stored assignment is inconsistent with the rest of the group"))
             }
             ModernTimer::InitialDelay | ModernTimer::DelayedJoins | ModernTimer::StateJob => None,

@@ -32,7 +32,7 @@ const OFFSET_VERSION: i16 = 4;
 /// Version of an offset's value with an expiry time.
 const EXPIRING_OFFSET_VERSION: i16 = 1;
 /// An empty tagged field with this tag marks an offset that a mirror has replicated. Kafka ignores it.
-const COPIED_TAG: i32 = 10_000;
+const MIRRORED_TAG: i32 = 10_000;
 
 /// The key and the value of a record. A tombstone has no value.
 type Encoded = Result<(Bytes, Option<Bytes>), EncodeError>;
@@ -143,7 +143,7 @@ fn encode_offset(value: &CommittedOffset) -> Result<Bytes, EncodeError> {
         None => {
             let mut record = record.with_leader_epoch(value.leader_epoch).with_topic_id(value.topic_id.0);
             if value.is_mirrored {
-                record.unknown_tagged_fields.insert(COPIED_TAG, Bytes::new());
+                record.unknown_tagged_fields.insert(MIRRORED_TAG, Bytes::new());
             }
             encode_versioned(OFFSET_VERSION, &record)
         }
@@ -187,7 +187,7 @@ fn decode_offset(
         commit_timestamp_ms: value.commit_timestamp,
         expire_timestamp_ms: Some(value.expire_timestamp).filter(|at| *at != -1),
         topic_id: TopicId(value.topic_id),
-        is_mirrored: value.unknown_tagged_fields.contains_key(&COPIED_TAG),
+        is_mirrored: value.unknown_tagged_fields.contains_key(&MIRRORED_TAG),
     };
     Ok(Record::Offset { group, topic, partition, value })
 }

@@ -34,32 +34,32 @@ pub(super) fn assign_members(
     image: &Image,
 ) -> Vec<Partitions> {
     let mut partitions: BTreeMap<TopicId, Vec<TopicPartitionId>> = BTreeMap::new();
-    let mut readers = Vec::with_capacity(members.len());
+    let mut subscribers = Vec::with_capacity(members.len());
     for member in members {
         let mut topics = Vec::new();
-        for topic in member.profile.details.iter().filter_map(|name| image.topic(name)) {
+        for topic in member.metadata.details.iter().filter_map(|name| image.topic(name)) {
             if !partitions.entry(topic.id).or_insert_with(|| state.usable(topic).collect()).is_empty() {
                 topics.push(topic.id);
             }
         }
-        readers.push(Subscriber { topics, previous: &member.target });
+        subscribers.push(Subscriber { topics, previous: &member.target });
     }
-    assign(&readers, &partitions)
+    assign(&subscribers, &partitions)
 }
 
 /// Returns the partitions of each subscriber. `partitions` has the sorted partitions of the subscribers'
 /// topics.
 fn assign(
-    readers: &[Subscriber<'_>],
+    subscribers: &[Subscriber<'_>],
     partitions: &BTreeMap<TopicId, Vec<TopicPartitionId>>,
 ) -> Vec<Partitions> {
-    let mut targets = vec![Partitions::new(); readers.len()];
+    let mut targets = vec![Partitions::new(); subscribers.len()];
     let mut by_topic: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
-    for (index, reader) in readers.iter().enumerate() {
-        reader.topics.iter().for_each(|topic| by_topic.entry(*topic).or_default().push(index));
+    for (index, subscriber) in subscribers.iter().enumerate() {
+        subscriber.topics.iter().for_each(|topic| by_topic.entry(*topic).or_default().push(index));
     }
     let mut pools: Vec<(Vec<usize>, Vec<TopicPartitionId>)> = Vec::new();
-    let is_uniform = readers.windows(2).all(|pair| pair[0].topics == pair[1].topics);
+    let is_uniform = subscribers.windows(2).all(|pair| pair[0].topics == pair[1].topics);
     for (topic, members) in by_topic {
         if pools.is_empty() || !is_uniform {
             pools.push((members, Vec::new()));
@@ -71,7 +71,7 @@ fn assign(
     for (mut members, tps) in pools {
         // Members with few partitions of other topics get the leftover partitions of this topic.
         members.shared_sort_by_key(|member| targets[*member].len());
-        let previous: Vec<&Partitions> = members.iter().map(|member| readers[*member].previous).collect();
+        let previous: Vec<&Partitions> = members.iter().map(|member| subscribers[*member].previous).collect();
         for (member, indexes) in members.iter().zip(spread(&tps, &previous)) {
             targets[*member].extend(indexes.into_iter().map(|index| tps[index]));
         }
@@ -90,35 +90,36 @@ fn spread(tps: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>>
     // Each partition has `sharing` slots. Every member fills `quota` slots, and `extras` members fill one
     // more.
     let sharing = previous.len().div_ceil(tps.len());
-    let seats = sharing * tps.len();
-    let quota = seats / previous.len();
-    let mut extras = seats % previous.len();
-    let mut room = vec![sharing; tps.len()];
+    let slots = sharing * tps.len();
+    let quota = slots / previous.len();
+    let mut extras = slots % previous.len();
+    let mut free_slots = vec![sharing; tps.len()];
 
     // Members first keep previous partitions up to the quota, and then one more while extra slots are left.
-    let known = |tp: &TopicPartitionId| tps.binary_search(tp).ok();
-    let mut former: Vec<_> = previous.iter().map(|it| it.range(*first..=*last).filter_map(known)).collect();
-    for (own, former) in taken.iter_mut().zip(&mut former) {
-        while own.len() < quota
-            && let Some(index) = former.find(|index| room[*index] > 0)
+    let index_of = |tp: &TopicPartitionId| tps.binary_search(tp).ok();
+    let mut former: Vec<_> =
+        previous.iter().map(|it| it.range(*first..=*last).filter_map(index_of)).collect();
+    for (assigned, former) in taken.iter_mut().zip(&mut former) {
+        while assigned.len() < quota
+            && let Some(index) = former.find(|index| free_slots[*index] > 0)
         {
-            room[index] -= 1;
-            own.push(index);
+            free_slots[index] -= 1;
+            assigned.push(index);
         }
     }
-    for (own, former) in taken.iter_mut().zip(&mut former) {
+    for (assigned, former) in taken.iter_mut().zip(&mut former) {
         if extras > 0
-            && let Some(index) = former.find(|index| room[*index] > 0)
+            && let Some(index) = former.find(|index| free_slots[*index] > 0)
         {
-            room[index] -= 1;
+            free_slots[index] -= 1;
             extras -= 1;
-            own.push(index);
+            assigned.push(index);
         }
     }
 
     // Assign round-robin, so that each member gets partitions of all topics. If partitions are shared, the
     // quota is one, so no member can get the same partition twice here.
-    let mut free = room.into_iter().enumerate().flat_map(|(index, seats)| iter::repeat_n(index, seats));
+    let mut free = free_slots.into_iter().enumerate().flat_map(|(index, slots)| iter::repeat_n(index, slots));
     // Members that are below the quota take turns.
     let mut turns: VecDeque<usize> = (0..taken.len()).filter(|member| taken[*member].len() < quota).collect();
     while let Some(member) = turns.pop_front()
@@ -138,7 +139,10 @@ fn spread(tps: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>>
             taken[member].push(index);
         }
     }
-    debug_assert!(taken.iter().all(|own| (quota..=quota + 1).contains(&own.len())), "the loads are even");
+    debug_assert!(
+        taken.iter().all(|assigned| (quota..=quota + 1).contains(&assigned.len())),
+        "the loads are even"
+    );
     taken
 }
 

@@ -21,7 +21,7 @@ use crate::{
 /// Maximum time in milliseconds that the response to a join is delayed for its partitions, after which it is
 /// sent without them. It must be short, because librdkafka uses the last heartbeat interval, often one
 /// second, as its request timeout.
-const HOLD_MS: i64 = 800;
+const MAX_JOIN_DELAY_MS: i64 = 800;
 
 impl ShareHeartbeat {
     /// Performs the checks that do not depend on the state of the group.
@@ -44,54 +44,54 @@ impl ShareGroup {
     /// Responds to a heartbeat, or delays the response to a join. On an error, the caller must respond.
     pub(crate) fn heartbeat(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         from: RequestToken,
-        beat: &ShareHeartbeat,
+        heartbeat: &ShareHeartbeat,
     ) -> Result<(), ApiError> {
-        let member = &beat.member;
-        let id = &beat.member.member_id;
+        let member = &heartbeat.member;
+        let id = &heartbeat.member.member_id;
         if member.leaves() {
-            self.leave(turn, member)?;
-            self.remove(turn, std::slice::from_ref(id), "it has left");
-            turn.answer(from, GroupResponse::ShareHeartbeat(Ok(member.leave_response())));
+            self.leave(context, member)?;
+            self.remove(context, std::slice::from_ref(id), "it has left");
+            context.respond(from, GroupResponse::ShareHeartbeat(Ok(member.leave_response())));
             return Ok(());
         }
         // Members report no partitions, so the previous epoch is always valid.
-        self.admit(turn, member, Some(&BTreeSet::new()))?;
-        let former = self.update(turn, member, |topics| {
-            if let Some(new) = &beat.topics {
+        self.admit(context, member, Some(&BTreeSet::new()))?;
+        let former = self.update(context, member, |topics| {
+            if let Some(new) = &heartbeat.topics {
                 *topics = new.clone();
             }
         });
-        let resubscribed = former.is_some_and(|former| former.details != self.profiles[id].details);
-        self.bump_epoch_if_needed(turn, resubscribed);
-        if member.joins() && self.join_must_wait(turn, id) {
-            self.hold(turn, from, id);
+        let resubscribed = former.is_some_and(|former| former.details != self.member_metadata[id].details);
+        self.bump_epoch_if_needed(context, resubscribed);
+        if member.joins() && self.join_must_wait(context, id) {
+            self.hold(context, from, id);
         } else {
             // The assignment of the current epoch may have been sent in response to a late request that the
             // client had already abandoned, so send it again if the member's epoch is behind.
             let is_behind = member.member_epoch != self.current(id).epoch;
-            self.answer_member(turn, from, id, beat.topics.is_some() || is_behind);
+            self.answer_member(context, from, id, heartbeat.topics.is_some() || is_behind);
         }
         Ok(())
     }
 
     /// Bumps the group epoch if `needs_epoch` is true, or if the metadata of the subscribed topics has
     /// changed. Also starts initializing the state of new partitions.
-    fn bump_epoch_if_needed(&mut self, turn: &mut DecisionContext<'_, '_>, needs_epoch: bool) {
-        let version = Some(turn.cluster.topics_version);
+    fn bump_epoch_if_needed(&mut self, context: &mut DecisionContext<'_, '_>, needs_epoch: bool) {
+        let version = Some(context.cluster.topics_version);
         let seen = mem::replace(&mut self.topics_version, version);
         if seen == version && !needs_epoch {
             return;
         }
-        let hash = self.type_state.hash(turn);
+        let hash = self.type_state.hash(context);
         if needs_epoch
             || hash != self.topics_hash()
-            || (seen.is_none() && self.has_unassigned_partitions(&turn.cluster.image))
+            || (seen.is_none() && self.has_unassigned_partitions(&context.cluster.image))
         {
-            self.next_epoch(turn, hash, ());
+            self.bump_epoch(context, hash, ());
         }
-        self.start_own_job(turn);
+        self.start_own_job(context);
     }
 
     /// True if the latest target assignment lacks partitions whose state is initialized. A log that Kafka
@@ -109,61 +109,62 @@ impl ShareGroup {
 
     /// Computes a target assignment if one is needed. A member without partitions does not wait for the
     /// assignment interval, unless the interval was configured explicitly.
-    fn assign_for(&mut self, turn: &mut DecisionContext<'_, '_>, id: &str) {
+    fn assign_for(&mut self, context: &mut DecisionContext<'_, '_>, id: &str) {
         if self.type_state.is_altering() {
             // Assign nothing while offsets are being altered, because the new offsets would take back records
             // that the member has acquired.
             return;
         }
         let is_urgent = self.current(id).assigned.is_empty()
-            && turn.config.share.assigns_at_once
-            && turn.cluster.group_value::<i32>(&self.id, Share::KEYS.assignment_interval).is_none();
+            && context.config.share.assigns_at_once
+            && context.cluster.group_value::<i32>(&self.id, Share::KEYS.assignment_interval).is_none();
         if is_urgent {
-            self.assign_now(turn);
+            self.assign_now(context);
         } else {
-            self.assign(turn);
+            self.assign(context);
         }
     }
 
     /// True if the response to a join should be delayed, because the member is about to get more partitions.
     /// Starts the assignment if the state of all its partitions is initialized.
-    fn join_must_wait(&mut self, turn: &mut DecisionContext<'_, '_>, id: &str) -> bool {
-        let Some(profile) = self.profiles.get(id) else { return false };
+    fn join_must_wait(&mut self, context: &mut DecisionContext<'_, '_>, id: &str) -> bool {
+        let Some(metadata) = self.member_metadata.get(id) else { return false };
         let state = self.type_state.state_partitions();
-        let mut topics = profile.details.iter().filter_map(|name| turn.cluster.image.topic(name));
+        let mut topics = metadata.details.iter().filter_map(|name| context.cluster.image.topic(name));
         if self.type_state.is_altering() || topics.any(|topic| state.missing(topic).next().is_some()) {
             return true;
         }
-        self.assign_for(turn, id);
+        self.assign_for(context, id);
         self.is_assigning()
     }
 
     /// Delays the response to a join. If an earlier join of the member is still delayed, that one gets its
     /// response now.
-    fn hold(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, id: &Arc<str>) {
-        self.restart_session(turn, id);
+    fn hold(&mut self, context: &mut DecisionContext<'_, '_>, from: RequestToken, id: &Arc<str>) {
+        self.restart_session(context, id);
         let timer = self.timer(ModernTimer::DelayedJoins);
-        if turn.timers.get(&timer).is_none() {
-            turn.timers.set(timer, turn.after(HOLD_MS));
+        if context.timers.get(&timer).is_none() {
+            context.timers.set(timer, context.after(MAX_JOIN_DELAY_MS));
         }
-        if let Some(earlier) = self.type_state.joins.insert(id.clone(), from) {
-            self.answer_member(turn, earlier, id, true);
+        if let Some(earlier) = self.type_state.delayed_joins.insert(id.clone(), from) {
+            self.answer_member(context, earlier, id, true);
         }
     }
 
     /// Completes the delayed joins whose partitions are ready, or all of them if `is_late` is true.
-    pub(crate) fn answer_joins(&mut self, turn: &mut DecisionContext<'_, '_>, is_late: bool) {
-        for (id, from) in mem::take(&mut self.type_state.joins) {
-            if !self.profiles.contains_key(&id) {
-                turn.answer(from, GroupResponse::ShareHeartbeat(Err(ErrorCode::UNKNOWN_MEMBER_ID.into())));
-            } else if !is_late && self.join_must_wait(turn, &id) {
-                self.type_state.joins.insert(id, from);
+    pub(crate) fn answer_joins(&mut self, context: &mut DecisionContext<'_, '_>, is_late: bool) {
+        for (id, from) in mem::take(&mut self.type_state.delayed_joins) {
+            if !self.member_metadata.contains_key(&id) {
+                context
+                    .respond(from, GroupResponse::ShareHeartbeat(Err(ErrorCode::UNKNOWN_MEMBER_ID.into())));
+            } else if !is_late && self.join_must_wait(context, &id) {
+                self.type_state.delayed_joins.insert(id, from);
             } else {
-                self.answer_member(turn, from, &id, true);
+                self.answer_member(context, from, &id, true);
             }
         }
-        if self.type_state.joins.is_empty() {
-            turn.timers.cancel(&self.timer(ModernTimer::DelayedJoins));
+        if self.type_state.delayed_joins.is_empty() {
+            context.timers.cancel(&self.timer(ModernTimer::DelayedJoins));
         }
     }
 
@@ -171,17 +172,17 @@ impl ShareGroup {
     /// assignment even if it is unchanged.
     fn answer_member(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         to: RequestToken,
         id: &Arc<str>,
         is_full: bool,
     ) {
-        self.assign_for(turn, id);
+        self.assign_for(context, id);
         // A deleted topic is removed from the member's assignment even while the next target assignment is
         // delayed.
         let may_lose_topics = is_full || self.target_epoch() < self.group_epoch();
-        let changed = self.reconcile(turn, id, Some(&BTreeSet::new()), may_lose_topics);
-        let answer = self.complete_heartbeat(turn, id, changed || is_full);
-        turn.answer(to, GroupResponse::ShareHeartbeat(Ok(answer)));
+        let changed = self.reconcile(context, id, Some(&BTreeSet::new()), may_lose_topics);
+        let result = self.complete_heartbeat(context, id, changed || is_full);
+        context.respond(to, GroupResponse::ShareHeartbeat(Ok(result)));
     }
 }

@@ -70,8 +70,8 @@ pub(crate) struct PendingAdminRequest {
 }
 
 impl PendingAdminRequest {
-    fn refuse(&self, turn: &mut DecisionContext<'_, '_>, error: ApiError) {
-        turn.answer(self.from, self.request.refusal(error));
+    fn refuse(&self, context: &mut DecisionContext<'_, '_>, error: ApiError) {
+        context.respond(self.from, self.request.refusal(error));
     }
 }
 
@@ -84,21 +84,21 @@ pub(super) struct StateJob {
     /// Topics whose state is deleted.
     deletes: BTreeSet<TopicId>,
     /// `None` if the group has started the job by itself.
-    asked: Option<PendingAdminRequest>,
+    admin_request: Option<PendingAdminRequest>,
     /// Topics of the request that have no state to delete.
     unknown: BTreeSet<TopicId>,
 }
 
 impl StateJob {
-    fn alters(&self) -> bool {
-        matches!(self.asked, Some(PendingAdminRequest { request: AdminRequest::AlterOffsets(_), .. }))
+    fn is_alter_offsets(&self) -> bool {
+        matches!(self.admin_request, Some(PendingAdminRequest { request: AdminRequest::AlterOffsets(_), .. }))
     }
 }
 
 impl ShareGroupState {
     /// True while the running job is for an AlterShareGroupOffsets request.
     pub(super) fn is_altering(&self) -> bool {
-        self.job.as_ref().is_some_and(StateJob::alters)
+        self.job.as_ref().is_some_and(StateJob::is_alter_offsets)
     }
 }
 
@@ -109,47 +109,47 @@ fn not_empty() -> ApiError {
 impl ShareGroup {
     /// Queues an admin request for [`advance`](Self::advance). Refuses it if the group has members or the
     /// queue is full.
-    pub(crate) fn enqueue(&mut self, turn: &mut DecisionContext<'_, '_>, asked: PendingAdminRequest) {
+    pub(crate) fn enqueue(&mut self, context: &mut DecisionContext<'_, '_>, pending: PendingAdminRequest) {
         if !self.is_empty() {
-            asked.refuse(turn, not_empty());
-        } else if self.type_state.queue.len() >= MAX_QUEUE {
-            asked.refuse(turn, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into());
+            pending.refuse(context, not_empty());
+        } else if self.type_state.admin_requests.len() >= MAX_QUEUE {
+            pending.refuse(context, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into());
         } else {
-            self.type_state.queue.push_back(asked);
+            self.type_state.admin_requests.push_back(pending);
         }
     }
 
     /// Starts the next job. If a DeleteGroups request has no state left to delete, returns its token, and the
     /// caller must delete the group.
-    pub(crate) fn advance(&mut self, turn: &mut DecisionContext<'_, '_>) -> Option<RequestToken> {
+    pub(crate) fn advance(&mut self, context: &mut DecisionContext<'_, '_>) -> Option<RequestToken> {
         if !self.type_state.deleted.is_empty() {
             let mut state = StatePartitions::clone(&self.type_state.state_partitions());
             mem::take(&mut self.type_state.deleted).iter().for_each(|topic| state.forget(topic));
-            self.put(turn, ModernRecord::Specific(Some(Arc::new(state))));
+            self.put(context, ModernRecord::Specific(Some(Arc::new(state))));
         }
         while self.type_state.job.is_none()
-            && let Some(asked) = self.type_state.queue.pop_front()
+            && let Some(pending) = self.type_state.admin_requests.pop_front()
         {
             let has_state = self.type_state.state_partitions().topics().next().is_some();
             if !self.is_empty() {
-                asked.refuse(turn, not_empty());
-            } else if matches!(asked.request, AdminRequest::DeleteGroup) && !has_state {
-                self.fail_waiting(turn, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
-                self.stop_timers(turn);
-                return Some(asked.from);
+                pending.refuse(context, not_empty());
+            } else if matches!(pending.request, AdminRequest::DeleteGroup) && !has_state {
+                self.fail_waiting(context, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+                self.stop_timers(context);
+                return Some(pending.from);
             } else {
-                self.start_request(turn, asked);
+                self.start_request(context, pending);
             }
         }
-        self.start_own_job(turn);
+        self.start_own_job(context);
         None
     }
 
     /// Starts the job for an admin request, or responds immediately if there is nothing to change.
-    fn start_request(&mut self, turn: &mut DecisionContext<'_, '_>, asked: PendingAdminRequest) {
+    fn start_request(&mut self, context: &mut DecisionContext<'_, '_>, pending: PendingAdminRequest) {
         let mut job = StateJob::default();
         let mut state = StatePartitions::clone(&self.type_state.state_partitions());
-        match &asked.request {
+        match &pending.request {
             AdminRequest::AlterOffsets(topics) => {
                 for (id, topic) in topics {
                     for (partition, start) in &topic.partitions {
@@ -165,25 +165,25 @@ impl ShareGroup {
             AdminRequest::DeleteGroup => job.deletes = state.topics().collect_tree(),
         }
         job.deletes.iter().for_each(|topic| state.begin_deleting(*topic));
-        job.asked = Some(asked);
+        job.admin_request = Some(pending);
         if job.starts.is_empty() && job.deletes.is_empty() {
-            self.report(turn, job, BTreeMap::new());
+            self.report(context, job, BTreeMap::new());
         } else {
-            self.start(turn, job, state);
+            self.start(context, job, state);
         }
     }
 
     /// Starts a job that no client has requested: it finishes pending deletions, and initializes the
     /// partitions that members subscribe to.
-    pub(super) fn start_own_job(&mut self, turn: &mut DecisionContext<'_, '_>) {
-        if self.type_state.job.is_some() || turn.timers.get(&self.timer(ModernTimer::StateJob)).is_some() {
+    pub(super) fn start_own_job(&mut self, context: &mut DecisionContext<'_, '_>) {
+        if self.type_state.job.is_some() || context.timers.get(&self.timer(ModernTimer::StateJob)).is_some() {
             return;
         }
         let before = self.type_state.state_partitions();
         let mut job =
             StateJob { deletes: before.deleting.keys().copied().collect_tree(), ..StateJob::default() };
         let mut state = StatePartitions::clone(&before);
-        let topics = self.type_state.existing_topics(&turn.cluster.image);
+        let topics = self.type_state.existing_topics(&context.cluster.image);
         for topic in topics.into_iter().filter(|topic| !before.deleting.contains_key(&topic.id)) {
             // As in Kafka, a partition that is added to a topic of the group is read from its beginning.
             let start = if before.initialized.contains_key(&topic.id) { 0 } else { UNKNOWN_START };
@@ -193,45 +193,45 @@ impl ShareGroup {
             }
         }
         if !job.starts.is_empty() || !job.deletes.is_empty() {
-            self.start(turn, job, state);
+            self.start(context, job, state);
         }
     }
 
     /// Writes the record of `state`, even if it is unchanged, and hands the job's requests to the driver.
-    fn start(&mut self, turn: &mut DecisionContext<'_, '_>, job: StateJob, state: StatePartitions) {
+    fn start(&mut self, context: &mut DecisionContext<'_, '_>, job: StateJob, state: StatePartitions) {
         let has_new_epoch =
-            turn.records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Epoch(_))));
+            context.records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Epoch(_))));
         if !has_new_epoch && !job.starts.is_empty() {
-            self.raise_epoch(turn, 1);
+            self.raise_epoch(context, 1);
         }
-        self.put(turn, ModernRecord::Specific(Some(Arc::new(state))));
+        self.put(context, ModernRecord::Specific(Some(Arc::new(state))));
         let state_epoch = self.group_epoch();
         let starts =
             job.starts.iter().map(|(tp, &start)| (*tp, StateChange::Initialize { state_epoch, start }));
         // The record does not list the partitions of a topic whose state is being deleted, so send a request
         // for every partition of the topic.
-        let topics = job.deletes.iter().filter_map(|id| turn.cluster.image.topic_by_id(*id));
+        let topics = job.deletes.iter().filter_map(|id| context.cluster.image.topic_by_id(*id));
         let deletes = topics.flat_map(|topic| partition_ids(topic)).map(|tp| (tp, StateChange::Delete));
         let changes: BTreeMap<_, _> = starts.chain(deletes).collect_tree();
         let group_id = self.id.clone();
-        let id = (turn.ctx.rng)();
+        let id = (context.ctx.rng)();
         self.type_state.job = Some(StateJob { id, ..job });
         if changes.is_empty() {
             // The topics are gone, and so is their state.
-            self.finish_job(turn, StateChanged { group_id, job: id, errors: BTreeMap::new() });
+            self.finish_job(context, StateChanged { group_id, job: id, errors: BTreeMap::new() });
         } else {
-            turn.work.push(Work::State(StateWork { group_id, job: id, changes }));
+            context.work.push(Work::State(StateWork { group_id, job: id, changes }));
         }
     }
 
-    fn raise_epoch(&mut self, turn: &mut DecisionContext<'_, '_>, step: i32) {
+    fn raise_epoch(&mut self, context: &mut DecisionContext<'_, '_>, step: i32) {
         let epoch = self.group_epoch().saturating_add(step);
         let topics_hash = self.topics_hash();
-        self.put(turn, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
+        self.put(context, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
     }
 
     /// Writes the result of a job to the log.
-    pub(crate) fn finish_job(&mut self, turn: &mut DecisionContext<'_, '_>, result: StateChanged) {
+    pub(crate) fn finish_job(&mut self, context: &mut DecisionContext<'_, '_>, result: StateChanged) {
         let Some(job) = self.type_state.job.take_if(|job| job.id == result.job) else { return };
         let errors = result.errors;
         let before = self.type_state.state_partitions();
@@ -240,120 +240,123 @@ impl ShareGroup {
         state.deleting.retain(|topic, _| failed.contains(topic) || !job.deletes.contains(topic));
         // The new partitions of a topic succeed or fail together. Otherwise the retried ones would look like
         // partitions that were added to the topic later, and would start at offset 0.
-        let has_failed = |tp: &TopicPartitionId| match job.alters() {
+        let has_failed = |tp: &TopicPartitionId| match job.is_alter_offsets() {
             true => errors.contains_key(tp),
             false => failed.contains(&tp.topic),
         };
         job.starts.keys().filter(|tp| !has_failed(tp)).for_each(|tp| state.end_initializing(*tp));
         let has_more = state.initialized != before.initialized && !self.is_empty();
         if state != *before {
-            self.put(turn, ModernRecord::Specific(Some(Arc::new(state))));
+            self.put(context, ModernRecord::Specific(Some(Arc::new(state))));
         }
         if errors.values().any(|error| error.code == ErrorCode::FENCED_STATE_EPOCH) {
             // A deleted group with the same id has left state behind. Double the group epoch on each attempt
             // until it exceeds the stored state epoch.
-            self.raise_epoch(turn, self.group_epoch().clamp(1, MAX_EPOCH_STEP));
-        } else if has_more && (self.is_assigning() || !self.waits_for_interval(turn)) {
+            self.raise_epoch(context, self.group_epoch().clamp(1, MAX_EPOCH_STEP));
+        } else if has_more && (self.is_assigning() || !self.waits_for_interval(context)) {
             // Bump the epoch so that the new partitions are assigned. This is unnecessary if an assignment is
             // still waiting for its interval, because that one will include them.
-            self.raise_epoch(turn, 1);
+            self.raise_epoch(context, 1);
         }
         match errors.values().next() {
-            Some(error) => self.pause_jobs(turn, error),
+            Some(error) => self.pause_jobs(context, error),
             None => self.type_state.failures = 0,
         }
-        self.report(turn, job, errors);
+        self.report(context, job, errors);
     }
 
     /// Backs off after a failed job, before the group starts another one by itself.
-    fn pause_jobs(&mut self, turn: &mut DecisionContext<'_, '_>, error: &ApiError) {
-        let longest_ms = i64::from(turn.config.share.initialize_retry_interval_ms);
+    fn pause_jobs(&mut self, context: &mut DecisionContext<'_, '_>, error: &ApiError) {
+        let longest_ms = i64::from(context.config.share.initialize_retry_interval_ms);
         let pause_ms = Backoff::from_millis(FIRST_PAUSE_MS, longest_ms).wait_ms(self.type_state.failures);
         self.type_state.failures = self.type_state.failures.saturating_add(1);
-        turn.log_lines
+        context
+            .log_lines
             .push(format!("Failed to change the state of partitions of share group {}: {error}", self.id));
-        turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(pause_ms));
+        context.timers.set(self.timer(ModernTimer::StateJob), context.after(pause_ms));
     }
 
     /// Responds to the request that started the job, if there is one.
     fn report(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         job: StateJob,
         errors: BTreeMap<TopicPartitionId, ApiError>,
     ) {
-        let Some(asked) = job.asked else { return };
-        match asked.request {
+        let Some(pending) = job.admin_request else { return };
+        match pending.request {
             AdminRequest::AlterOffsets(_) => {
-                turn.answer(asked.from, GroupResponse::ShareOffsetsAlter(Ok(errors)))
+                context.respond(pending.from, GroupResponse::ShareOffsetsAlter(Ok(errors)))
             }
             AdminRequest::DeleteOffsets(_) => {
                 let text = "There is no offset information to delete.";
                 let unknown = (job.unknown.into_iter())
                     .map(|topic| (topic, ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text)));
                 let failed = errors.into_iter().map(|(tp, error)| (tp.topic, error));
-                turn.answer(
-                    asked.from,
+                context.respond(
+                    pending.from,
                     GroupResponse::ShareOffsetsDelete(Ok(unknown.chain(failed).collect_tree())),
                 );
             }
             AdminRequest::DeleteGroup => match errors.into_values().next() {
-                Some(error) => asked.refuse(turn, error),
+                Some(error) => pending.refuse(context, error),
                 // Queue the request again to recheck the group, because a member may have joined in the
                 // meantime.
-                None => self.type_state.queue.push_front(asked),
+                None => self.type_state.admin_requests.push_front(pending),
             },
         }
     }
 
     /// Fails all queued admin requests and delayed joins.
-    fn fail_waiting(&mut self, turn: &mut DecisionContext<'_, '_>, error: ErrorCode) {
-        for asked in mem::take(&mut self.type_state.queue) {
-            asked.refuse(turn, error.into());
+    fn fail_waiting(&mut self, context: &mut DecisionContext<'_, '_>, error: ErrorCode) {
+        for pending in mem::take(&mut self.type_state.admin_requests) {
+            pending.refuse(context, error.into());
         }
-        for from in mem::take(&mut self.type_state.joins).into_values() {
-            turn.answer(from, GroupResponse::ShareHeartbeat(Err(error.into())));
+        for from in mem::take(&mut self.type_state.delayed_joins).into_values() {
+            context.respond(from, GroupResponse::ShareHeartbeat(Err(error.into())));
         }
     }
 
     /// Cancels the job of a decision whose `records` the log has refused, and fails the pending requests.
     pub(crate) fn cancel_refused_job(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         records: &[Record],
         error: ErrorCode,
     ) {
-        if let Some(index) = turn.work.iter().position(|work| matches!(work, Work::State(_))) {
-            turn.work.remove(index);
-            self.type_state.queue.extend(self.type_state.job.take().and_then(|job| job.asked));
+        if let Some(index) = context.work.iter().position(|work| matches!(work, Work::State(_))) {
+            context.work.remove(index);
+            self.type_state
+                .admin_requests
+                .extend(self.type_state.job.take().and_then(|job| job.admin_request));
         }
-        self.fail_waiting(turn, error);
-        turn.timers.cancel(&self.timer(ModernTimer::DelayedJoins));
+        self.fail_waiting(context, error);
+        context.timers.cancel(&self.timer(ModernTimer::DelayedJoins));
         // `UNKNOWN_SERVER_ERROR` is the code for a batch that is too large. The next attempt would most
         // likely fail too, so use the longest backoff.
         let is_too_large = error == ErrorCode::UNKNOWN_SERVER_ERROR
             && records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Specific(_))));
-        let longest_ms = i64::from(turn.config.share.initialize_retry_interval_ms);
+        let longest_ms = i64::from(context.config.share.initialize_retry_interval_ms);
         let pause_ms = if is_too_large { longest_ms } else { REFUSED_PAUSE_MS };
-        turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(pause_ms));
+        context.timers.set(self.timer(ModernTimer::StateJob), context.after(pause_ms));
     }
 
     /// Resumes the deletions that a previous coordinator has begun. Its other unfinished jobs are restarted
     /// by heartbeats.
-    pub(crate) fn start_leading(&self, turn: &mut DecisionContext<'_, '_>) {
-        self.expel_inconsistent(turn);
+    pub(crate) fn start_leading(&self, context: &mut DecisionContext<'_, '_>) {
+        self.expel_inconsistent(context);
         if !self.type_state.state_partitions().deleting.is_empty() {
-            turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(0));
+            context.timers.set(self.timer(ModernTimer::StateJob), context.after(0));
         }
     }
 
     /// Schedules the removal of deleted topics from the group's record. A topic that is merely absent from
     /// the image is kept, because its partitions would be initialized again if it appeared later.
-    pub(crate) fn forget_topics(&mut self, turn: &mut DecisionContext<'_, '_>, deleted: &[DeletedTopic]) {
+    pub(crate) fn forget_topics(&mut self, context: &mut DecisionContext<'_, '_>, deleted: &[DeletedTopic]) {
         let state = self.type_state.state_partitions();
         self.type_state.deleted.extend(deleted.iter().map(|topic| topic.id).filter(|id| state.has(id)));
         if !self.type_state.deleted.is_empty() {
-            turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(0));
+            context.timers.set(self.timer(ModernTimer::StateJob), context.after(0));
         }
     }
 }

@@ -25,7 +25,7 @@ struct Placement<'a> {
     partition: i32,
     is_stateful: bool,
     /// The members that held the task before, best candidate first.
-    hints: Vec<PreviousHolder>,
+    previous_holders: Vec<PreviousHolder>,
     /// The member with the active copy, and then those with standby copies.
     copies: Vec<usize>,
 }
@@ -63,7 +63,7 @@ pub(crate) fn assign(
         return Vec::new();
     }
     let mut tasks = list_tasks(topology);
-    add_hints(&mut tasks, members, offsets);
+    add_previous_holders(&mut tasks, members, offsets);
     let mut loads = Loads::new(members, &settings.rack_aware_tags);
     let (mut stateful, mut stateless): (Vec<_>, Vec<_>) =
         tasks.into_iter().partition(|task| task.is_stateful);
@@ -95,7 +95,7 @@ fn list_tasks(topology: &ConfiguredTopology) -> Vec<Placement<'_>> {
                 subtopology,
                 partition,
                 is_stateful,
-                hints: Vec::new(),
+                previous_holders: Vec::new(),
                 copies: Vec::new(),
             });
         }
@@ -104,7 +104,7 @@ fn list_tasks(topology: &ConfiguredTopology) -> Vec<Placement<'_>> {
 }
 
 /// Records for each task the members that held it before. `tasks` must be sorted.
-fn add_hints(
+fn add_previous_holders(
     tasks: &mut [Placement<'_>],
     members: &[MemberView<Streams>],
     offsets: &BTreeMap<Arc<str>, TaskOffsets>,
@@ -117,7 +117,7 @@ fn add_hints(
                 tasks.binary_search_by(|it| (it.subtopology, it.partition).cmp(&(subtopology, partition)));
             if let Ok(at) = found {
                 let offset = reported.and_then(|it| it.get(&(subtopology.clone(), partition))).copied();
-                tasks[at].hints.push(PreviousHolder { source, offset: Reverse(offset), member });
+                tasks[at].previous_holders.push(PreviousHolder { source, offset: Reverse(offset), member });
             }
         };
         for task in view.target.iter() {
@@ -134,7 +134,7 @@ fn add_hints(
         }
     }
     for task in tasks {
-        task.hints.sort_unstable();
+        task.previous_holders.sort_unstable();
     }
 }
 

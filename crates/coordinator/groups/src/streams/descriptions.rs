@@ -26,27 +26,31 @@ pub(super) enum Description {
 impl StreamsGroup {
     /// Returns true if the response to this heartbeat should request the description from the member, and
     /// records that request so that other members are not asked at the same time.
-    pub(super) fn ask_for_description(&mut self, turn: &DecisionContext<'_, '_>) -> bool {
-        let asks = match self.type_state.description {
-            _ if !turn.config.streams.keeps_descriptions => false,
+    pub(super) fn ask_for_description(&mut self, context: &DecisionContext<'_, '_>) -> bool {
+        let should_request = match self.type_state.description {
+            _ if !context.config.streams.keeps_descriptions => false,
             Description::Missing => true,
-            Description::Requested(until) => until <= turn.ctx.now,
+            Description::Requested(until) => until <= context.ctx.now,
             Description::Stored(_) | Description::Refused => false,
         };
-        if asks {
-            self.type_state.description = Description::Requested(turn.after(ASK_AGAIN_MS));
+        if should_request {
+            self.type_state.description = Description::Requested(context.after(ASK_AGAIN_MS));
         }
-        asks
+        should_request
     }
 
     pub(crate) fn describe_application(&self) -> DescribedStreamsGroup {
-        let own = &self.type_state;
+        let state = &self.type_state;
         DescribedStreamsGroup {
             group: self.describe(),
-            topology: own.topology.clone(),
-            configured: own.configured.clone(),
-            task_offsets: own.task_offsets.clone(),
-            description: if let Description::Stored(it) = &own.description { Some(it.clone()) } else { None },
+            topology: state.topology.clone(),
+            configured: state.configured.clone(),
+            task_offsets: state.task_offsets.clone(),
+            description: if let Description::Stored(it) = &state.description {
+                Some(it.clone())
+            } else {
+                None
+            },
         }
     }
 
@@ -54,7 +58,7 @@ impl StreamsGroup {
     pub(crate) fn store_description(&mut self, update: UpdateDescription) -> Result<(), ApiError> {
         let UpdateDescription { group_id, member_id, topology_epoch, description } = update;
         let epoch = self.type_state.topology.as_ref().map_or(-1, |topology| topology.epoch);
-        if !self.profiles.contains_key(&member_id) {
+        if !self.member_metadata.contains_key(&member_id) {
             let message = format!("Member {member_id} is not a member of group {group_id}.");
             return Err(ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, message));
         } else if topology_epoch != epoch {

@@ -77,7 +77,7 @@ impl StreamsHeartbeat {
 }
 
 /// Returns a response in which only the fields common to all modern groups are filled in.
-fn answer_with(member: MemberHeartbeatResult<Streams>) -> StreamsHeartbeatResult {
+fn base_response(member: MemberHeartbeatResult<Streams>) -> StreamsHeartbeatResult {
     StreamsHeartbeatResult {
         member,
         status: Vec::new(),
@@ -94,60 +94,66 @@ impl StreamsGroup {
     /// Handles any heartbeat. `is_new` is true if the group did not exist before.
     pub(crate) fn on_heartbeat(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         heartbeat: &StreamsHeartbeat,
         is_new: bool,
     ) -> Result<StreamsHeartbeatResult, ApiError> {
         let member = &heartbeat.member;
         if !member.leaves() {
-            let mut answer = self.heartbeat(turn, heartbeat)?;
+            let mut result = self.heartbeat(context, heartbeat)?;
             if is_new {
                 // As in Kafka, a new group starts with endpoints epoch 0 and without reported task offsets.
                 self.type_state.endpoints_epoch = 0;
-                answer.endpoints_epoch = 0;
+                result.endpoints_epoch = 0;
                 self.type_state.task_offsets.clear();
             }
-            return Ok(answer);
+            return Ok(result);
         }
-        let is_gone = self.leave(turn, member)?;
+        let is_gone = self.leave(context, member)?;
         self.record_shutdown(heartbeat);
         if is_gone {
-            self.remove(turn, std::slice::from_ref(&member.member_id), "it has left");
+            self.remove(context, std::slice::from_ref(&member.member_id), "it has left");
         }
-        Ok(answer_with(member.leave_response()))
+        Ok(base_response(member.leave_response()))
     }
 
     /// Handles the heartbeat of a member that joins or stays in the group.
     fn heartbeat(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
-        beat: &StreamsHeartbeat,
+        context: &mut DecisionContext<'_, '_>,
+        heartbeat: &StreamsHeartbeat,
     ) -> Result<StreamsHeartbeatResult, ApiError> {
-        let id = &beat.member.member_id;
+        let id = &heartbeat.member.member_id;
         let was_empty = self.is_empty();
-        self.admit(turn, &beat.member, beat.owned.as_ref())?;
-        let before = self.profiles.get(id).cloned();
-        self.update(turn, &beat.member, |process| beat.update(process));
-        let profile = self.profiles[id].clone();
-        if before.as_ref().is_some_and(|before| before.details.process_id != profile.details.process_id) {
-            self.change_process(turn, &beat.member)?;
+        self.admit(context, &heartbeat.member, heartbeat.owned.as_ref())?;
+        let before = self.member_metadata.get(id).cloned();
+        self.update(context, &heartbeat.member, |process| heartbeat.update(process));
+        let member_metadata = self.member_metadata[id].clone();
+        if before
+            .as_ref()
+            .is_some_and(|before| before.details.process_id != member_metadata.details.process_id)
+        {
+            self.change_process(context, &heartbeat.member)?;
         }
         // A static member may rejoin from another host without causing a rebalance.
-        let needs_epoch = before.as_ref().is_none_or(|before| match beat.member.instance_id {
+        let needs_epoch = before.as_ref().is_none_or(|before| match heartbeat.member.instance_id {
             Some(_) => {
-                before.rack_id != profile.rack_id
+                before.rack_id != member_metadata.rack_id
                     || before.details
-                        != Process { endpoint: before.details.endpoint.clone(), ..profile.details.clone() }
+                        != Process {
+                            endpoint: before.details.endpoint.clone(),
+                            ..member_metadata.details.clone()
+                        }
             }
-            None => *before != profile,
+            None => *before != member_metadata,
         });
-        let topology = self.refresh_topology(turn, beat, needs_epoch)?;
-        self.record_task_offsets(beat);
-        let delay = self.assign_after_delay(turn, was_empty);
+        let topology = self.refresh_topology(context, heartbeat, needs_epoch)?;
+        self.record_task_offsets(heartbeat);
+        let delay = self.assign_after_delay(context, was_empty);
         // `false`, because Streams members have no topic subscription of their own that could shrink.
-        let changed = self.reconcile(turn, id, beat.owned.as_ref(), false);
+        let changed = self.reconcile(context, id, heartbeat.owned.as_ref(), false);
         // A new endpoints epoch makes every member receive the endpoints again.
-        let endpoint = profile.details.endpoint.as_ref();
+        let endpoint = member_metadata.details.endpoint.as_ref();
         if before.and_then(|before| before.details.endpoint.clone()).as_ref() != endpoint
             || (changed && endpoint.is_some())
         {
@@ -155,13 +161,14 @@ impl StreamsGroup {
         }
         // If the member's tasks differ from its assignment, it may have missed a response, so the assignment
         // is sent again.
-        let differs = beat.owned.as_ref().is_some_and(|owned| !self.current(id).assigned.keys().eq(owned));
-        let member = self.complete_heartbeat(turn, id, beat.member.joins() || changed || differs);
-        let status = self.status(beat, &profile.details, delay);
+        let differs =
+            heartbeat.owned.as_ref().is_some_and(|owned| !self.current(id).assigned.keys().eq(owned));
+        let member = self.complete_heartbeat(context, id, heartbeat.member.joins() || changed || differs);
+        let status = self.status(heartbeat, &member_metadata.details, delay);
         let is_stale = status.iter().any(|status| status.code == StatusCode::StaleTopology);
-        let config = &turn.config.streams;
-        let own_interval = turn.cluster.group_value(&self.id, "streams.task.offset.interval.ms");
-        let own_lag = turn.cluster.group_value(&self.id, "streams.acceptable.recovery.lag");
+        let config = &context.config.streams;
+        let interval_override = context.cluster.group_value(&self.id, "streams.task.offset.interval.ms");
+        let lag_override = context.cluster.group_value(&self.id, "streams.acceptable.recovery.lag");
         Ok(StreamsHeartbeatResult {
             // A member with an older topology did not request these topics, so they must not be created with
             // its permissions.
@@ -172,11 +179,11 @@ impl StreamsGroup {
                 .cloned()
                 .collect(),
             endpoints_epoch: self.type_state.endpoints_epoch,
-            endpoints: (beat.endpoints_epoch != self.type_state.endpoints_epoch)
+            endpoints: (heartbeat.endpoints_epoch != self.type_state.endpoints_epoch)
                 .then(|| self.endpoints(topology)),
-            task_offset_interval_ms: config.task_offset_interval_ms.with_override(own_interval),
-            acceptable_recovery_lag: own_lag.unwrap_or(config.acceptable_recovery_lag),
-            wants_description: beat.knows_descriptions && !is_stale && self.ask_for_description(turn),
+            task_offset_interval_ms: config.task_offset_interval_ms.with_override(interval_override),
+            acceptable_recovery_lag: lag_override.unwrap_or(config.acceptable_recovery_lag),
+            wants_description: heartbeat.knows_descriptions && !is_stale && self.ask_for_description(context),
             status,
             member,
         })
@@ -187,7 +194,7 @@ impl StreamsGroup {
     /// is fenced instead.
     fn change_process(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         member: &MemberHeartbeat,
     ) -> Result<(), ApiError> {
         let id = &member.member_id;
@@ -203,7 +210,7 @@ impl StreamsGroup {
         let mut next =
             CurrentAssignment { state: MemberState::Unreleased, ..CurrentAssignment::clone(&current) };
         next.assigned.retain(|task, _| !is_blocked(task));
-        self.put(turn, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
+        self.put(context, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
         Ok(())
     }
 
@@ -211,29 +218,29 @@ impl StreamsGroup {
     /// for the status message.
     fn assign_after_delay(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         was_empty: bool,
     ) -> Option<&'static str> {
         let timer = self.timer(ModernTimer::InitialDelay);
-        if was_empty && turn.timers.get(&timer).is_none() {
-            let own = turn.cluster.group_value(&self.id, "streams.initial.rebalance.delay.ms");
-            let delay_ms = own.unwrap_or(turn.config.streams.initial_rebalance_delay_ms);
+        if was_empty && context.timers.get(&timer).is_none() {
+            let delay_override = context.cluster.group_value(&self.id, "streams.initial.rebalance.delay.ms");
+            let delay_ms = delay_override.unwrap_or(context.config.streams.initial_rebalance_delay_ms);
             if delay_ms > 0 {
-                turn.timers.set(timer.clone(), turn.after(delay_ms.into()));
+                context.timers.set(timer.clone(), context.after(delay_ms.into()));
             }
         }
-        if turn.timers.get(&timer).is_some() {
+        if context.timers.get(&timer).is_some() {
             return Some("initial rebalance delay");
-        } else if self.waits_for_interval(turn) {
+        } else if self.waits_for_interval(context) {
             return Some("assignment interval");
         }
-        self.assign(turn);
+        self.assign(context);
         None
     }
 
     /// Returns all statuses that apply to the member. The client waits for as long as it receives any
     /// (KAFKA-19978).
-    fn status(&self, beat: &StreamsHeartbeat, process: &Process, delay: Option<&str>) -> Vec<Status> {
+    fn status(&self, heartbeat: &StreamsHeartbeat, process: &Process, delay: Option<&str>) -> Vec<Status> {
         let mut all = Vec::new();
         let own = process.topology_epoch;
         let epoch = self.type_state.topology.as_ref().map_or(-1, |it| it.epoch);
@@ -259,7 +266,7 @@ impl StreamsGroup {
         let tags = settings.iter().flat_map(|settings| &settings.rack_aware_tags);
         let missing: Vec<&str> =
             tags.filter(|tag| !process.tags.contains_key(*tag)).map(|tag| &**tag).collect();
-        if beat.knows_descriptions && !missing.is_empty() {
+        if heartbeat.knows_descriptions && !missing.is_empty() {
             let detail = format!(
                 "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via \
                  'client.tag.<tagKey>' in your Streams config.",
@@ -271,7 +278,7 @@ impl StreamsGroup {
     }
 
     fn endpoints(&self, topology: Arc<ConfiguredTopology>) -> Endpoints {
-        let members = self.profiles.iter();
+        let members = self.member_metadata.iter();
         let members = members.filter_map(|(id, it)| Some((it.details.endpoint.clone()?, self.current(id))));
         Endpoints { topology, members: members.collect() }
     }

@@ -14,27 +14,27 @@ use crate::{modern::ModernRecord, turn::DecisionContext};
 /// Number of offsets that a member may report beyond the number of tasks. Further ones are ignored.
 const SPARE_OFFSETS: usize = 100;
 
-/// Returns at most `most` of the reported offsets, skipping those whose subtopology id is too long to be
+/// Returns at most `limit` of the reported offsets, skipping those whose subtopology id is too long to be
 /// valid. The offsets are never written to the log, so its size limits do not bound them.
-fn bounded(offsets: &OffsetsByTask, most: usize) -> Arc<OffsetsByTask> {
+fn bounded(offsets: &OffsetsByTask, limit: usize) -> Arc<OffsetsByTask> {
     let possible = offsets.iter().filter(|((id, _), _)| id.len() <= MAX_SUBTOPOLOGY_ID);
-    Arc::new(possible.take(most).map(|(task, offset)| (task.clone(), *offset)).collect_tree())
+    Arc::new(possible.take(limit).map(|(task, offset)| (task.clone(), *offset)).collect_tree())
 }
 
 impl StreamsGroup {
     /// Stores the first topology that a member sends, and checks later ones against it.
     fn accept_topology(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_, '_>,
         sent: Option<&Arc<Topology>>,
     ) -> Result<Arc<Topology>, ApiError> {
         match (self.type_state.topology.clone(), sent) {
-            (Some(known), Some(sent)) if sent.epoch >= known.epoch && *sent != known => {
+            (Some(stored), Some(sent)) if sent.epoch >= stored.epoch && *sent != stored => {
                 Err(invalid("Topology updates are not supported yet."))
             }
-            (Some(known), _) => Ok(known),
+            (Some(stored), _) => Ok(stored),
             (None, Some(sent)) => {
-                self.put(turn, ModernRecord::Specific(Some(sent.clone())));
+                self.put(context, ModernRecord::Specific(Some(sent.clone())));
                 Ok(sent.clone())
             }
             // The topology's record was lost to corruption. Fencing makes the member rejoin, which sends the
@@ -47,72 +47,74 @@ impl StreamsGroup {
     /// or if an input of the assignment has changed.
     pub(super) fn refresh_topology(
         &mut self,
-        turn: &mut DecisionContext<'_, '_>,
-        beat: &StreamsHeartbeat,
+        context: &mut DecisionContext<'_, '_>,
+        heartbeat: &StreamsHeartbeat,
         needs_epoch: bool,
     ) -> Result<Arc<ConfiguredTopology>, ApiError> {
-        let topology = self.accept_topology(turn, beat.topology.as_ref())?;
-        let version = Some(turn.cluster.topics_version);
+        let topology = self.accept_topology(context, heartbeat.topology.as_ref())?;
+        let version = Some(context.cluster.topics_version);
         let mut hash = self.topics_hash();
         if self.topics_version != version || self.type_state.configured.is_none() {
-            hash = turn.cluster.hash(topology.required_topics());
+            hash = context.cluster.hash(topology.required_topics());
         }
         let configured = match &self.type_state.configured {
             Some(configured) if hash == self.topics_hash() => configured.clone(),
-            _ => Arc::new(topology.configure(&turn.cluster.image)?),
+            _ => Arc::new(topology.configure(&context.cluster.image)?),
         };
         let is_ready = configured.problem.is_none();
         if is_ready {
-            beat.owned.iter().flatten().try_for_each(|task| check_task(task, &configured))?;
+            heartbeat.owned.iter().flatten().try_for_each(|task| check_task(task, &configured))?;
         }
         self.topics_version = version;
         self.type_state.configured = Some(configured.clone());
         let metadata = StreamsMetadata {
             validated_topology_epoch: is_ready.then_some(topology.epoch),
-            settings: Some(self.settings(turn)),
+            settings: Some(self.settings(context)),
         };
         if needs_epoch || hash != self.topics_hash() || self.metadata() != Some(&metadata) {
-            self.next_epoch(turn, hash, metadata);
+            self.bump_epoch(context, hash, metadata);
         }
         Ok(configured)
     }
 
-    fn settings(&self, turn: &DecisionContext<'_, '_>) -> AssignorSettings {
-        let config = &turn.config.streams;
-        let own_tags = turn.cluster.group_value::<String>(&self.id, "streams.rack.aware.assignment.tags");
+    fn settings(&self, context: &DecisionContext<'_, '_>) -> AssignorSettings {
+        let config = &context.config.streams;
+        let tags_override =
+            context.cluster.group_value::<String>(&self.id, "streams.rack.aware.assignment.tags");
         AssignorSettings {
             standby_replicas: (config.standby_replicas)
-                .with_override(turn.cluster.group_value(&self.id, "streams.num.standby.replicas")),
-            rack_aware_tags: own_tags
+                .with_override(context.cluster.group_value(&self.id, "streams.num.standby.replicas")),
+            rack_aware_tags: tags_override
                 .map_or_else(|| config.rack_aware_tags.clone(), |tags| AssignorSettings::tags(&tags)),
         }
     }
 
-    pub(super) fn record_shutdown(&mut self, beat: &StreamsHeartbeat) {
-        if beat.shutdown_application {
-            self.type_state.shutdown_requested_by.get_or_insert_with(|| beat.member.member_id.clone());
+    pub(super) fn record_shutdown(&mut self, heartbeat: &StreamsHeartbeat) {
+        if heartbeat.shutdown_application {
+            self.type_state.shutdown_requested_by.get_or_insert_with(|| heartbeat.member.member_id.clone());
         }
     }
 
-    pub(super) fn record_task_offsets(&mut self, beat: &StreamsHeartbeat) {
-        self.record_shutdown(beat);
-        if beat.member.joins() {
+    pub(super) fn record_task_offsets(&mut self, heartbeat: &StreamsHeartbeat) {
+        self.record_shutdown(heartbeat);
+        if heartbeat.member.joins() {
             // Remove the task offsets left behind by replaced static members and by joins that the log
             // refused.
-            let profiles = &self.profiles;
+            let profiles = &self.member_metadata;
             self.type_state.task_offsets.retain(|id, _| profiles.contains_key(id));
         }
-        if beat.task_offsets.is_some() || beat.task_end_offsets.is_some() {
+        if heartbeat.task_offsets.is_some() || heartbeat.task_end_offsets.is_some() {
             let subtopologies =
                 self.type_state.configured.iter().flat_map(|topology| topology.subtopologies.values());
-            let most =
+            let limit =
                 subtopologies.map(|it| it.tasks.unsigned_abs() as usize).sum::<usize>() + SPARE_OFFSETS;
-            let reported = self.type_state.task_offsets.entry(beat.member.member_id.clone()).or_default();
-            if let Some(offsets) = &beat.task_offsets {
-                reported.offsets = bounded(offsets, most);
+            let reported =
+                self.type_state.task_offsets.entry(heartbeat.member.member_id.clone()).or_default();
+            if let Some(offsets) = &heartbeat.task_offsets {
+                reported.offsets = bounded(offsets, limit);
             }
-            if let Some(offsets) = &beat.task_end_offsets {
-                reported.end_offsets = bounded(offsets, most);
+            if let Some(offsets) = &heartbeat.task_end_offsets {
+                reported.end_offsets = bounded(offsets, limit);
             }
         }
     }

@@ -20,9 +20,9 @@ impl GroupKind for Consumer {
     type Metadata = ();
     type SpecificRecord = ConsumerGroupRecord;
 
-    fn is_tombstone(own: &ConsumerGroupRecord) -> bool {
+    fn is_tombstone(record: &ConsumerGroupRecord) -> bool {
         matches!(
-            own,
+            record,
             ConsumerGroupRecord::Regex(_, None) | ConsumerGroupRecord::LegacyPartitionMetadata(None)
         )
     }

@@ -26,7 +26,7 @@ pub trait GroupKind: Clone + Debug + Default + Eq + Send + Sync + 'static {
     type SpecificRecord: Clone + Debug + Eq + Send + Sync;
 
     /// True if the record is a tombstone.
-    fn is_tombstone(own: &Self::SpecificRecord) -> bool;
+    fn is_tombstone(specific: &Self::SpecificRecord) -> bool;
 }
 
 /// A member's target assignment: the partitions that it should own once reconciliation is complete.
@@ -58,7 +58,7 @@ impl<K: GroupKind> ModernRecord<K> {
             Self::Member(_, value) => value.is_none(),
             Self::Target(_, value) => value.is_none(),
             Self::Current(_, value) => value.is_none(),
-            Self::Specific(own) => K::is_tombstone(own),
+            Self::Specific(specific) => K::is_tombstone(specific),
         }
     }
 }
@@ -218,7 +218,7 @@ pub struct MemberView<K: GroupKind> {
     /// The member id.
     pub id: Arc<str>,
     /// The member's metadata.
-    pub profile: Arc<MemberMetadata<K>>,
+    pub metadata: Arc<MemberMetadata<K>>,
     /// The member's current assignment.
     pub current: Arc<CurrentAssignment<K>>,
     /// The member's target assignment.

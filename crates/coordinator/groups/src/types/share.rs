@@ -28,8 +28,8 @@ impl GroupKind for Share {
     type Metadata = ();
     type SpecificRecord = Option<Arc<StatePartitions>>;
 
-    fn is_tombstone(own: &Self::SpecificRecord) -> bool {
-        own.is_none()
+    fn is_tombstone(record: &Self::SpecificRecord) -> bool {
+        record.is_none()
     }
 }
 

@@ -34,8 +34,8 @@ impl GroupKind for Streams {
     /// The topology; `None` for its tombstone.
     type SpecificRecord = Option<Arc<Topology>>;
 
-    fn is_tombstone(own: &Self::SpecificRecord) -> bool {
-        own.is_none()
+    fn is_tombstone(record: &Self::SpecificRecord) -> bool {
+        record.is_none()
     }
 }
 

@@ -53,7 +53,7 @@ impl TestShard {
             self.log.extend(decision.records.iter().cloned());
         }
         let result = refusal.map_or(Ok(()), |error| Err(AppendFailure { accepted: 0, error }));
-        with_ctx(|ctx| self.shard.appended(ctx, decision, result));
+        with_ctx(|ctx| self.shard.on_appended(ctx, decision, result));
     }
 
     fn confirm(&mut self) {

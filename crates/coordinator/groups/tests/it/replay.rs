@@ -156,7 +156,7 @@ impl World {
         };
         let mut decision = decide(&mut self.groups, ctx);
         if !decision.records.is_empty() && std::mem::take(&mut self.refuses) {
-            decision = self.groups.refused(ctx, decision, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+            decision = self.groups.on_append_refused(ctx, decision, ErrorCode::COORDINATOR_NOT_AVAILABLE);
             decision.records.clear();
         }
         self.groups.accept(&decision.records);
@@ -263,7 +263,7 @@ impl World {
         }
         let group = ask(&mut self.groups, DescribeConsumerGroup("g".into())).ok()?.group;
         let (member, owned) = of(&group, index, revokes)?;
-        let is_classic = group.members[index].profile.details.classic.is_some();
+        let is_classic = group.members[index].metadata.details.classic.is_some();
         (!is_classic)
             .then(|| ConsumerHeartbeat { member, owned: Some(owned), ..Default::default() }.command())
     }
@@ -355,7 +355,7 @@ impl World {
         if let Ok(it) = ask(&mut self.groups, DescribeConsumerGroup("g".into())) {
             assert!(matches!(it.group.state, GroupState::Stable | GroupState::Empty), "{it:?}");
             let reads = |name: &str| {
-                let mut all = it.group.members.iter().map(|it| &it.profile.details);
+                let mut all = it.group.members.iter().map(|it| &it.metadata.details);
                 all.any(|it| it.topics.contains(name) || (&*it.regex == "b.*" && name.starts_with('b')))
             };
             let wanted = self.cluster.image.topics.iter().filter(|topic| reads(&topic.name));

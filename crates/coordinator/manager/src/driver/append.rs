@@ -28,9 +28,10 @@ impl<C: HostedCoordinator> Driver<C> {
         let mut accepted = 0;
         let mut last = None;
         while accepted < records.len() {
-            let encoded = encode::<C>(&records[accepted..], self.world.log.codec(), self.world.clock.wall());
+            let encoded =
+                encode::<C>(&records[accepted..], self.shared.log.codec(), self.shared.clock.wall());
             let appended = encoded.and_then(|(origin, batch, count)| {
-                Ok((self.world.log.append(self.partition, epoch, origin, batch)?, count))
+                Ok((self.shared.log.append(self.partition, epoch, origin, batch)?, count))
             });
             match appended {
                 Ok((durable, count)) => {

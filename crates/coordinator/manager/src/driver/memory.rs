@@ -23,19 +23,19 @@ const LONG_COUNT: usize = 8 << 20;
 
 /// The memory accounting of a shard.
 pub(super) struct MemoryAccount {
-    holding: StateReservation,
+    reservation: StateReservation,
     /// Time of the next recount. `None` if the shard is small and has not changed since the last one.
     due: Option<Millis>,
 }
 
 impl MemoryAccount {
-    pub(super) fn new(holding: StateReservation) -> Self {
-        Self { holding, due: None }
+    pub(super) fn new(reservation: StateReservation) -> Self {
+        Self { reservation, due: None }
     }
 
     /// Schedules a recount.
-    pub(super) fn changed(&mut self, now: Millis) {
-        let mebibytes = (self.holding.bytes() >> 20) as i64;
+    pub(super) fn schedule_recount(&mut self, now: Millis) {
+        let mebibytes = (self.reservation.bytes() >> 20) as i64;
         let due = now.plus((RECOUNT_MS * (1 + mebibytes)).min(MAX_RECOUNT_MS));
         self.due = Some(self.due.map_or(due, |planned| planned.min(due)));
     }
@@ -53,45 +53,47 @@ impl<C: HostedCoordinator> State<C> {
         command: &C::Command,
         now: Millis,
     ) -> Outcome<()> {
-        let (Some(counted), Some(core)) = (&mut self.counted, self.shard.core()) else { return Ok(()) };
+        let (Some(account), Some(core)) = (&mut self.memory_account, self.shard.core()) else {
+            return Ok(());
+        };
         let bytes = core.memory_needed(command);
         if bytes == 0 {
             return Ok(());
         }
-        let growth = counted.holding.admit(client, bytes, now);
+        let growth = account.reservation.admit(client, bytes, now);
         if let Some(warning) = growth.warning {
             tracing::warn!("[{}] {warning}", C::NAME);
         }
         if !growth.is_admitted {
             return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
         }
-        counted.holding.set(counted.holding.bytes() + bytes);
-        counted.changed(now);
+        account.reservation.set(account.reservation.bytes() + bytes);
+        account.schedule_recount(now);
         Ok(())
     }
 
     /// Measures the whole shard. A shard that is loading or closed counts as empty.
     pub(super) fn recount(&mut self, now: Millis) {
-        if let Some(MemoryAccount { holding, due }) = &mut self.counted {
+        if let Some(MemoryAccount { reservation, due }) = &mut self.memory_account {
             let count = || self.shard.core().map_or(0, C::memory);
-            holding.set(block_in_place_if(holding.bytes() > LONG_COUNT, count));
+            reservation.set(block_in_place_if(reservation.bytes() > LONG_COUNT, count));
             // A large shard is rechecked periodically, because the growth of other state can cause a shortage
             // even if this shard does not change.
-            *due = holding.is_large().then(|| now.plus(MAX_RECOUNT_MS));
+            *due = reservation.is_large().then(|| now.plus(MAX_RECOUNT_MS));
         }
     }
 
     /// Returns the event that expires idle state, if this shard must free memory.
     pub(super) fn early_expiry(&self) -> Option<C::Command> {
-        self.counted.as_ref()?.holding.must_shrink().then(C::on_memory_shortage)?
+        self.memory_account.as_ref()?.reservation.must_shrink().then(C::on_memory_shortage)?
     }
 
     /// Returns the time of the next timer or recount.
     pub(super) fn deadline(&self) -> Option<Millis> {
-        self.shard.deadline().into_iter().chain(self.next_count()).min()
+        self.shard.deadline().into_iter().chain(self.next_recount()).min()
     }
 
-    pub(super) fn next_count(&self) -> Option<Millis> {
-        self.counted.as_ref()?.due
+    pub(super) fn next_recount(&self) -> Option<Millis> {
+        self.memory_account.as_ref()?.due
     }
 }

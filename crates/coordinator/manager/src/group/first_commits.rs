@@ -37,9 +37,9 @@ pub struct FirstCommits {
     waiting: Mutex<Option<WaitingCommits>>,
     added: Notify,
     /// See [`set_backup_healthy`](Self::set_backup_healthy).
-    is_prompt: AtomicBool,
+    is_backup_healthy: AtomicBool,
     /// The partitions of each [`NewPartitionsGuard`], by group.
-    starting: Mutex<HashMap<Arc<str>, Arc<[TopicPartitionId]>>>,
+    new_partitions: Mutex<HashMap<Arc<str>, Arc<[TopicPartitionId]>>>,
 }
 
 /// A guard that makes the newly initialized partitions of a share group visible to the backup until it is
@@ -52,10 +52,11 @@ pub(super) struct NewPartitionsGuard<'a> {
 
 impl Drop for NewPartitionsGuard<'_> {
     fn drop(&mut self) {
-        let mut starting = self.commits.starting.lock();
+        let mut new_partitions = self.commits.new_partitions.lock();
         // The group's next job may have replaced the entry.
-        if starting.get(&self.group).is_some_and(|shown| Arc::ptr_eq(shown, &self.partitions)) {
-            starting.remove(&self.group);
+        if new_partitions.get(&self.group).is_some_and(|registered| Arc::ptr_eq(registered, &self.partitions))
+        {
+            new_partitions.remove(&self.group);
         }
     }
 }
@@ -77,8 +78,8 @@ impl FirstCommits {
 
     /// Records whether the backup is currently storing commits promptly. While it is not, commits do not
     /// wait, so that an outage of object storage does not delay consumers.
-    pub fn set_backup_healthy(&self, is_prompt: bool) {
-        self.is_prompt.store(is_prompt, Ordering::Relaxed);
+    pub fn set_backup_healthy(&self, is_healthy: bool) {
+        self.is_backup_healthy.store(is_healthy, Ordering::Relaxed);
     }
 
     /// Waits until there may be commits to take. Only one task may wait.
@@ -89,17 +90,17 @@ impl FirstCommits {
     /// Returns the partitions of a share group that are initialized, but wait for the backup before they are
     /// assigned. Call this before querying the group for its partitions, because otherwise a partition could
     /// be missing from both results.
-    pub fn starting(&self, group: &str) -> Vec<TopicPartitionId> {
-        self.starting.lock().get(group).map(|shown| shown.to_vec()).unwrap_or_default()
+    pub fn new_partitions(&self, group: &str) -> Vec<TopicPartitionId> {
+        self.new_partitions.lock().get(group).map(|registered| registered.to_vec()).unwrap_or_default()
     }
 
-    /// Makes [`starting`](Self::starting) return these partitions until the guard is dropped.
-    pub(super) fn start(
+    /// Makes [`new_partitions`](Self::new_partitions) return these partitions until the guard is dropped.
+    pub(super) fn register_new_partitions(
         &self,
         group: Arc<str>,
         partitions: Arc<[TopicPartitionId]>,
     ) -> NewPartitionsGuard<'_> {
-        self.starting.lock().insert(group.clone(), partitions.clone());
+        self.new_partitions.lock().insert(group.clone(), partitions.clone());
         NewPartitionsGuard { commits: self, group, partitions }
     }
 
@@ -117,7 +118,7 @@ impl FirstCommits {
         let waiting = waiting.as_mut()?;
         waiting.shards.insert(shard);
         self.added.notify_one();
-        self.is_prompt.load(Ordering::Relaxed).then(|| waiting.release.subscribe())
+        self.is_backup_healthy.load(Ordering::Relaxed).then(|| waiting.release.subscribe())
     }
 }
 
@@ -125,7 +126,7 @@ impl Coordinators<Groups> {
     /// Returns the queue from which the backup takes first commits.
     #[must_use]
     pub fn first_commits(&self) -> &FirstCommits {
-        &self.world.parts.first_commits
+        &self.shared.dependencies.first_commits
     }
 
     /// If this is the outcome of a first commit, returns a future that must complete before the response is
@@ -133,7 +134,7 @@ impl Coordinators<Groups> {
     pub fn wait_for_backup(&self, outcome: &Outcome<OffsetCommitResult>) -> Option<BoxFuture<'static, ()>> {
         let group = outcome.as_ref().ok()?.first_commit_group.as_ref()?;
         let released = self.first_commits().add(self.partition_of(group))?;
-        let world = self.world.clone();
-        Some(Box::pin(async move { world.parts.first_commits.wait(released).await }))
+        let shared = self.shared.clone();
+        Some(Box::pin(async move { shared.dependencies.first_commits.wait(released).await }))
     }
 }

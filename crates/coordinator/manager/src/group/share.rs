@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Sends a group's requests to the share coordinators. Then passes the results to the shard.
 pub(super) async fn change_state(shard: Arc<Driver<Groups>>, work: StateWork) {
-    let mut errors = pin!(send_all(shard.world.parts.state_store.clone(), work.clone()));
+    let mut errors = pin!(send_all(shard.shared.dependencies.share_state_client.clone(), work.clone()));
     let errors = loop {
         match timeout(CHECK_INTERVAL, &mut errors).await {
             Ok(errors) => break errors,
@@ -40,17 +40,18 @@ pub(super) async fn change_state(shard: Arc<Driver<Groups>>, work: StateWork) {
     };
     // A share group has no commits, so the backup must learn of new partitions before they are assigned to
     // members.
-    let backup = &shard.world.parts.first_commits;
-    let started = started(&work, &errors);
-    let has_other_changes = started.len() < work.changes.len();
-    let starting = (!started.is_empty()).then(|| backup.start(work.group_id.clone(), started));
-    if starting.is_some()
+    let backup = &shard.shared.dependencies.first_commits;
+    let initialized = initialized_partitions(&work, &errors);
+    let has_other_changes = initialized.len() < work.changes.len();
+    let guard =
+        (!initialized.is_empty()).then(|| backup.register_new_partitions(work.group_id.clone(), initialized));
+    if guard.is_some()
         && let Some(released) = backup.add(shard.partition)
     {
         backup.wait(released).await;
     }
     block_in_place_if(work.changes.len() > IN_FLIGHT, || shard.notify(work.done(errors)));
-    drop(starting);
+    drop(guard);
     // Deletions and failed requests also trigger a backup, but nothing waits for it.
     if has_other_changes {
         backup.add(shard.partition);
@@ -58,19 +59,25 @@ pub(super) async fn change_state(shard: Arc<Driver<Groups>>, work: StateWork) {
 }
 
 /// Returns the partitions that were initialized successfully.
-fn started(work: &StateWork, errors: &BTreeMap<TopicPartitionId, ApiError>) -> Arc<[TopicPartitionId]> {
-    let asked = work.changes.iter().filter(|(_, change)| **change != StateChange::Delete);
-    asked.map(|(partition, _)| *partition).filter(|partition| !errors.contains_key(partition)).collect()
+fn initialized_partitions(
+    work: &StateWork,
+    errors: &BTreeMap<TopicPartitionId, ApiError>,
+) -> Arc<[TopicPartitionId]> {
+    let initializations = work.changes.iter().filter(|(_, change)| **change != StateChange::Delete);
+    initializations
+        .map(|(partition, _)| *partition)
+        .filter(|partition| !errors.contains_key(partition))
+        .collect()
 }
 
 /// Sends all requests, and returns the errors of those that failed.
-async fn send_all(store: Arc<ShareStateClient>, work: StateWork) -> BTreeMap<TopicPartitionId, ApiError> {
+async fn send_all(client: Arc<ShareStateClient>, work: StateWork) -> BTreeMap<TopicPartitionId, ApiError> {
     let group = work.group_id;
     let send = move |(partition, change): (TopicPartitionId, StateChange)| {
         let key = ShareKey { group: group.clone(), partition };
         let sent = match change {
-            StateChange::Initialize { state_epoch, start } => store.initialize(&key, state_epoch, start),
-            StateChange::Delete => store.delete(&key),
+            StateChange::Initialize { state_epoch, start } => client.initialize(&key, state_epoch, start),
+            StateChange::Delete => client.delete(&key),
         };
         sent.map(move |result| result.err().map(|error| (partition, error))).boxed()
     };
@@ -86,7 +93,7 @@ impl Coordinators<Groups> {
     /// Queries the coordinator of a share group, which may be on another broker, whether the group has a
     /// member. Returns `None` if the coordinator does not respond or is still loading.
     pub fn has_share_member(&self, group: &Arc<str>, member: &str) -> BoxFuture<'static, Option<bool>> {
-        let image = self.world.image.get();
+        let image = self.shared.image.get();
         let member_id = Arc::<str>::from(member);
         match self.leader(&image, group) {
             None => std::future::ready(None).boxed(),
@@ -96,7 +103,7 @@ impl Coordinators<Groups> {
             }
             Some(broker) => {
                 let response =
-                    self.world.parts.brokers.describe_share_groups(&image, broker, describe(group));
+                    self.shared.dependencies.brokers.describe_share_groups(&image, broker, describe(group));
                 response.map(move |response| has_member(&response?, &member_id)).boxed()
             }
         }
@@ -105,7 +112,7 @@ impl Coordinators<Groups> {
     /// Queries the coordinator of a share group, which may be on another broker, whether the partition is
     /// assigned to a member. Returns false if the coordinator does not respond.
     pub fn has_assigned(&self, key: &ShareKey) -> BoxFuture<'static, bool> {
-        let image = self.world.image.get();
+        let image = self.shared.image.get();
         let ShareKey { ref group, partition } = *key;
         match self.leader(&image, group) {
             None => std::future::ready(false).boxed(),
@@ -115,7 +122,7 @@ impl Coordinators<Groups> {
             }
             Some(broker) => {
                 let response =
-                    self.world.parts.brokers.describe_share_groups(&image, broker, describe(group));
+                    self.shared.dependencies.brokers.describe_share_groups(&image, broker, describe(group));
                 response.map(move |response| response.is_some_and(|it| has_assigned(&it, partition))).boxed()
             }
         }
@@ -127,10 +134,10 @@ fn describe(group: &str) -> ShareGroupDescribeRequest {
         .with_group_ids(vec![GroupId(StrBytes::from_string(group.to_owned()))])
 }
 
-fn has_assigned(response: &ShareGroupDescribeResponse, wanted: TopicPartitionId) -> bool {
+fn has_assigned(response: &ShareGroupDescribeResponse, partition: TopicPartitionId) -> bool {
     let members = response.groups.iter().flat_map(|group| &group.members);
     let mut topics = members.flat_map(|member| &member.assignment.topic_partitions);
-    topics.any(|topic| topic.topic_id == wanted.topic.0 && topic.partitions.contains(&wanted.partition))
+    topics.any(|topic| topic.topic_id == partition.topic.0 && topic.partitions.contains(&partition.partition))
 }
 
 fn has_member(response: &ShareGroupDescribeResponse, member_id: &str) -> Option<bool> {

@@ -47,7 +47,7 @@ pub(crate) trait RemoteRequest: ShareStateRequest {
     fn outbox(outboxes: &Outboxes) -> &Arc<Outbox<Self>>;
 
     /// Builds one request from operations that belong to the same group.
-    fn request(group: &str, questions: &[Self]) -> Self::Request;
+    fn request(group: &str, operations: &[Self]) -> Self::Request;
 
     fn answers(response: Self::Response) -> PartitionResults<Self::Value>;
 }
@@ -107,7 +107,7 @@ struct Queue<Q: RemoteRequest> {
 }
 
 struct Call<Q: RemoteRequest> {
-    question: Q,
+    operation: Q,
     reply: Reply<Q>,
 }
 
@@ -122,12 +122,12 @@ impl<Q: RemoteRequest> Outbox<Q> {
         listener: &str,
         options: &PeerOptions,
     ) -> Arc<Self> {
-        let world = shards.world.clone();
+        let shared = shards.shared.clone();
         let listener = listener.to_owned();
         // 0: keep no buffers for large responses.
         let connections = Connections::<Lane>::new(options.clone(), 0);
         Self::new(Box::new(move |lane: Lane, request: Q::Request| {
-            let image = world.image.get();
+            let image = shared.image.get();
             let address = image.broker(lane.broker).and_then(|broker| broker.listener(&listener));
             let peer = address.map(|at| connections.to(lane, PeerId::Broker(lane.broker), &at.host, at.port));
             async move {
@@ -149,7 +149,7 @@ impl<Q: RemoteRequest> Outbox<Q> {
     pub(crate) fn send(
         self: &Arc<Self>,
         broker: NodeId,
-        question: Q,
+        operation: Q,
     ) -> oneshot::Receiver<Result<Q::Value, ApiError>> {
         let (reply, receiver) = oneshot::channel();
         let mut queues = self.queues.lock();
@@ -158,7 +158,7 @@ impl<Q: RemoteRequest> Outbox<Q> {
         // Callers time out in queue order, so abandoned calls are at the front.
         while queue.calls.pop_front_if(|call| call.reply.is_closed()).is_some() {}
         if queue.calls.len() < MAX_QUEUED {
-            queue.calls.push_back(Call { question, reply });
+            queue.calls.push_back(Call { operation, reply });
         }
         if let Some(number) = queue.free.pop() {
             spawn_job(self.clone().drain(Lane { broker, number }));
@@ -190,18 +190,18 @@ impl<Q: RemoteRequest> Outbox<Q> {
     /// Sends one request and passes its results to the callers. `calls` must belong to one group and not be
     /// empty.
     fn exchange(&self, lane: Lane, calls: Vec<Call<Q>>) -> BoxFuture<'static, ()> {
-        let (questions, replies): (Vec<Q>, Vec<Reply<Q>>) =
-            calls.into_iter().map(|call| (call.question, call.reply)).unzip();
-        let response = (self.transport)(lane, Q::request(&questions[0].key().group, &questions));
-        let partitions: Vec<_> = questions.iter().map(|question| question.key().partition).collect();
+        let (operations, replies): (Vec<Q>, Vec<Reply<Q>>) =
+            calls.into_iter().map(|call| (call.operation, call.reply)).unzip();
+        let response = (self.transport)(lane, Q::request(&operations[0].key().group, &operations));
+        let partitions: Vec<_> = operations.iter().map(|operation| operation.key().partition).collect();
         async move {
             let Some(response) = response.await else { return };
-            let mut answers = Q::answers(response);
+            let mut results = Q::answers(response);
             for (partition, reply) in partitions.into_iter().zip(replies) {
                 let missing =
                     || ApiError::new(ErrorCode::UNKNOWN_SERVER_ERROR, "The response lacks a partition.");
                 // Fails if the caller has given up.
-                let _ = reply.send(answers.remove(&partition).unwrap_or_else(|| Err(missing())));
+                let _ = reply.send(results.remove(&partition).unwrap_or_else(|| Err(missing())));
             }
         }
         .boxed()
@@ -211,11 +211,11 @@ impl<Q: RemoteRequest> Outbox<Q> {
 /// Splits calls into requests, each for a single group. A response has only one result per partition, so a
 /// second call for the same partition goes into a second request.
 fn by_request<Q: RemoteRequest>(calls: Vec<Call<Q>>) -> Vec<Vec<Call<Q>>> {
-    let mut asked: HashMap<ShareKey, usize> = HashMap::new();
+    let mut calls_per_key: HashMap<ShareKey, usize> = HashMap::new();
     let mut requests: BTreeMap<_, Vec<Call<Q>>> = BTreeMap::new();
     for call in calls {
-        let key = call.question.key().clone();
-        let times = asked.entry(key.clone()).or_default();
+        let key = call.operation.key().clone();
+        let times = calls_per_key.entry(key.clone()).or_default();
         *times += 1;
         requests.entry((*times, key.group)).or_default().push(call);
     }

@@ -60,7 +60,7 @@ async fn await_partitions(coordinators: &Coordinators, heartbeat: &mut ConsumerH
 #[tokio::test(start_paused = true)]
 async fn answers_others_while_a_large_group_awaits_a_thread() {
     let coordinators = with_topic(&MemoryLog::new(), 5_000);
-    let computations = &coordinators.world.parts.computations;
+    let computations = &coordinators.shared.dependencies.computations;
     let permits = computations.forget_permits(usize::MAX);
     let mut large = heartbeat("large");
     assert_eq!(await_partitions(&coordinators, &mut large).await, 0);
@@ -100,7 +100,7 @@ async fn counts_rebalances_when_the_epoch_grows() {
     let mut member = heartbeat("g");
     for _ in 0..2 {
         beat(&coordinators, &mut member).await;
-        let counts = coordinators.counts();
+        let counts = coordinators.metrics();
         assert_eq!((counts.consumer_rebalances.get(), counts.rebalances.get()), (1, 0));
     }
 }

@@ -254,7 +254,7 @@ async fn expires_the_oldest_idle_ids_only_when_memory_is_short() {
         assert_eq!(init(number).await, Ok(()));
         pass(1).await;
     }
-    let mut groups = memory.holding(StateKind::Groups);
+    let mut groups = memory.new_reservation(StateKind::Groups);
     groups.set(16_000);
     pass(23 * HOUR_MS).await;
     assert_eq!(init(160).await, Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));

@@ -77,7 +77,7 @@ impl Batches {
     }
 
     /// True if [`merge`](Self::merge) keeps within [`MAX_BATCHES`].
-    pub(super) fn has_room(&self, changes: &Self, start: Offset) -> bool {
+    pub(super) fn can_merge(&self, changes: &Self, start: Offset) -> bool {
         // A state written by Kafka may already exceed the limit, and must still be able to shrink.
         let limit = MAX_BATCHES.max(self.len());
         // A change adds at most one batch more than it overlaps. This bound avoids cloning the state unless

@@ -43,7 +43,7 @@ impl Timers {
 
 impl ShareStates {
     /// Starts the timers if a decision has records.
-    pub(super) fn plan_upkeep(&mut self, now: Millis, records: &[Record]) {
+    pub(super) fn schedule_maintenance(&mut self, now: Millis, records: &[Record]) {
         if !records.is_empty() {
             self.timers.start(&self.config, now, self.next_offset + records.len() as Offset);
         }
@@ -56,7 +56,7 @@ impl ShareStates {
     pub(super) fn forget_deleted_topics(&mut self, now: Millis) -> DecisionOf<Self> {
         let deleted = self.states.keys().filter(|key| self.is_deleted(key));
         let records: Vec<_> = deleted.cloned().map(Record::Tombstone).collect();
-        self.plan_upkeep(now, &records);
+        self.schedule_maintenance(now, &records);
         Decision { records, responses: Vec::new() }
     }
 

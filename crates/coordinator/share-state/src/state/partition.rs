@@ -81,13 +81,15 @@ impl SharePartitionState {
     /// Returns the state truncated to the offset at which the leader's log diverges, which removes the
     /// records that this log has lost.
     pub(super) fn truncated_to_log(&self, history: &LeaderEpochHistory) -> Cow<'_, Self> {
-        let Some(fork) = self.history.divergence_offset(history).filter(|fork| *fork < self.end()) else {
+        let Some(divergence) =
+            self.history.divergence_offset(history).filter(|divergence| *divergence < self.end())
+        else {
             return Cow::Borrowed(self);
         };
         // An update cannot remove anything from a state, so force the next record to be a snapshot.
-        let mut rest = Self { start: self.start.min(fork), updates: u32::MAX, ..self.clone() };
-        rest.finished = i32::try_from(rest.batches.truncate(fork)).unwrap_or(i32::MAX);
-        Cow::Owned(rest)
+        let mut truncated = Self { start: self.start.min(divergence), updates: u32::MAX, ..self.clone() };
+        truncated.finished = i32::try_from(truncated.batches.truncate(divergence)).unwrap_or(i32::MAX);
+        Cow::Owned(truncated)
     }
 
     /// Returns an update that changes nothing.

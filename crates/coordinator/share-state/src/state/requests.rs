@@ -102,7 +102,7 @@ impl ShareStates {
             Ordering::Greater => (write.start, write.finished),
         };
         let changes = Batches::of(&write.batches, start);
-        if !stored.batches.has_room(&changes, start) {
+        if !stored.batches.can_merge(&changes, start) {
             let text = format!("A share partition cannot have more than {MAX_BATCHES} state batches.");
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));
         }

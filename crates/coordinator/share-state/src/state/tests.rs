@@ -62,7 +62,7 @@ impl Harness {
         let ctx = &mut Ctx { now: self.now, wall: self.now, earliest: self.now, rng: &mut rng };
         let mut decision = decide(&mut self.core, ctx);
         if let Some(error) = self.refusal.take_if(|_| !decision.records.is_empty()) {
-            decision = self.core.refused(ctx, decision, error);
+            decision = self.core.on_append_refused(ctx, decision, error);
         }
         self.core.accept(&decision.records);
         for record in decision.records {

@@ -15,7 +15,7 @@ fn with_ctx<R>(work: impl FnOnce(&mut Ctx<'_>) -> R) -> R {
 
 /// Appends a decision's records to the log. They are not durable yet.
 fn append(shard: &mut Shard<Transactions>, decision: DecisionOf<Transactions>) {
-    with_ctx(|ctx| shard.appended(ctx, decision, Ok(())));
+    with_ctx(|ctx| shard.on_appended(ctx, decision, Ok(())));
 }
 
 fn submit(shard: &mut Shard<Transactions>, command: Command) {
@@ -48,7 +48,7 @@ fn hands_out_markers_when_the_outcome_is_durable() {
             producer: producer.clone(),
             partitions: partitions.clone(),
             client_version: 2,
-            waits: true,
+            should_wait: true,
         }),
     );
     submit(&mut shard, Command::End(EndTxn { producer, commit: true, client_version: 2 }));

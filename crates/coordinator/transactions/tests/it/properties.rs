@@ -122,7 +122,7 @@ impl World {
                     producer,
                     partitions,
                     client_version,
-                    waits: true,
+                    should_wait: true,
                 }));
             }
             Event::End(client, commit) => self.end(client, commit),

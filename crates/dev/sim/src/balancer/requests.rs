@@ -20,9 +20,9 @@ use ottla_types::{ErrorCode, NodeId, TopicPartition};
 /// Returns the commands of one step, in order. `shrinks` is an injected bug that makes each reassignment keep
 /// only one replica.
 pub(super) fn of(actions: &Actions, shrinks: bool) -> VecDeque<Command> {
-    let Actions { settings, reassignments, elections, .. } = actions;
+    let Actions { config_changes, reassignments, elections, .. } = actions;
     let commands = [
-        (!settings.is_empty()).then(|| configure(settings)),
+        (!config_changes.is_empty()).then(|| configure(config_changes)),
         (!reassignments.is_empty()).then(|| reassign(reassignments, shrinks)),
         (!elections.is_empty()).then(|| elect(elections)),
     ];

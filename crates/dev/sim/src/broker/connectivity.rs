@@ -59,10 +59,10 @@ impl Broker {
     }
 
     pub(super) fn probe_answered(&mut self, from: NodeId, image: &Image) {
-        self.connectivity.0.answered(from);
+        self.connectivity.0.on_probe_response(from);
         let unfenced = image.alive_brokers().map(|broker| broker.id).collect();
         if image.position.offset > self.image.position.offset && is_only_others_unfenced(self.id, unfenced) {
-            self.connectivity.0.seen_fenced(from);
+            self.connectivity.0.record_fenced_by(from);
         }
     }
 }

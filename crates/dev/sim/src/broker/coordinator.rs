@@ -228,7 +228,7 @@ impl Broker {
         let led = C::shards(self).get_mut(&index)?;
         let (decision, kept) = env.with_ctx(|ctx| led.shard.lead(ctx, core))?;
         if env.has_bug(InjectedBug::ForgetPrepared) {
-            env.with_ctx(|ctx| led.shard.appended(ctx, Decision::nothing(), Ok(())));
+            env.with_ctx(|ctx| led.shard.on_appended(ctx, Decision::nothing(), Ok(())));
             while led.shard.poll_work().is_some() {}
         }
         self.apply_decision::<C>(env, index, decision);
@@ -278,7 +278,7 @@ impl Broker {
             accepted += records.len();
         }
         let Some(led) = C::shards(self).get_mut(&partition) else { return };
-        env.with_ctx(|ctx| led.shard.appended(ctx, decision, result));
+        env.with_ctx(|ctx| led.shard.on_appended(ctx, decision, result));
         led.shard.take_log_lines();
         if env.has_bug(InjectedBug::AnswerBeforeDurable) || env.has_bug(InjectedBug::AssignBeforeDurable) {
             led.shard.commit(led.shard.accepted());

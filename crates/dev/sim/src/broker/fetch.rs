@@ -71,7 +71,7 @@ impl Fetcher {
                 if at > now || !self.core.wants_interrupt() {
                     return Some(at);
                 }
-                self.core.interrupted(now);
+                self.core.on_interrupted(now);
             }
         }
         self.activity = Activity::Idle;
@@ -190,7 +190,7 @@ impl Broker {
         let core = &mut fetcher.core;
         match response {
             Message::FollowerFetchResponse { session, partitions, .. } => {
-                if core.answered(env.now, session.err().unwrap_or(ErrorCode::NONE), session.unwrap_or(0)) {
+                if core.on_response(env.now, session.err().unwrap_or(ErrorCode::NONE), session.unwrap_or(0)) {
                     self.dispatch_fetched(env, &mut fetcher, partitions);
                 }
             }
@@ -215,7 +215,7 @@ impl Broker {
             let with_records = partitions.iter().filter(|found| !found.batches.is_empty());
             let sizes: Vec<_> = with_records.map(|found| (found.tp, LIMITS.partition_bytes)).collect();
             core.set_limits(LIMITS);
-            core.received(&sizes, |_| false)
+            core.record_response_sizes(&sizes, |_| false)
         };
         for found in partitions {
             let ResponseAction::Apply(sent) = core.check(&found.tp, found.error, env.now) else { continue };
@@ -247,7 +247,7 @@ impl Broker {
         let Some((replica, log)) = self.replica(tp) else { return };
         if let Some(end) = diverging {
             replica.on(env, log, Event::Diverged(end));
-            core.truncated(&tp, &sent, replica.partition.position(), env.now);
+            core.on_truncated(&tp, &sent, replica.partition.position(), env.now);
         } else {
             replica.on(env, log, Event::LeaderAnswered { log_start });
             // If the event made the replica discard its log, the fetched batches may no longer follow its
@@ -259,7 +259,7 @@ impl Broker {
                 }
                 replica.on(env, log, Event::LeaderProgress { high_watermark, log_start });
             }
-            core.progressed(&tp, epoch, replica.partition.position());
+            core.record_progress(&tp, epoch, replica.partition.position());
         }
         let position = replica.partition.position();
         if position.log_start > sent.log_start {

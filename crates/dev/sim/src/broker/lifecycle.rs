@@ -102,7 +102,7 @@ impl Broker {
             }
             Some(CommandResponse::BrokerHeartbeat(answer)) => {
                 if env.variant.blocks_ports {
-                    self.connectivity.0.heartbeat_answered(sent, env.now, &answer);
+                    self.connectivity.0.on_heartbeat_response(sent, env.now, &answer);
                 }
                 match ErrorCode(answer.error_code) {
                     ErrorCode::NONE if !self.is_leaving || !answer.should_shut_down => {}

@@ -107,11 +107,13 @@ impl Broker {
         let before = metadata_fetcher.end;
         metadata_fetcher.next_fetch = Some(env.now.plus(RETRY_MS));
         let action = match response {
-            Message::LogFetched { response, .. } => metadata_fetcher.observer.fetched(*response, before),
-            Message::SnapshotFetched { response, .. } => {
-                metadata_fetcher.observer.fetched_snapshot(*response)
+            Message::LogFetched { response, .. } => {
+                metadata_fetcher.observer.on_fetch_response(*response, before)
             }
-            _ => return metadata_fetcher.observer.failed(),
+            Message::SnapshotFetched { response, .. } => {
+                metadata_fetcher.observer.on_fetch_snapshot_response(*response)
+            }
+            _ => return metadata_fetcher.observer.record_failure(),
         };
         match action {
             Action::Append { records, high_watermark } => {

@@ -104,7 +104,7 @@ impl Broker {
         let tp = TopicPartitionId { topic: copy.topic.id, partition: index };
         let partition = if env.hangs { return None } else { &self.replicas.get(&tp)?.partition };
         let leader_epoch = partition.leads()?;
-        let log = partition.copied_log();
+        let log = partition.mirrored_log();
         let own = log.epochs.entries().iter().find(|it| copy.own_epoch.is_some_and(|own| it.0 >= own));
         let offset = own.map_or(partition.high_watermark(), |(_, start)| *start);
         let progress = self.link.led.get(&tp).cloned().unwrap_or_default();

@@ -10,7 +10,7 @@ use ottla_replica_core::{Brokers, Effects, Event, LeaderTerm, PendingLeaderLog};
 use ottla_state_machine::Marker;
 use ottla_storage_core::RemotePrefix;
 use ottla_tiered_core::{
-    repair::{PendingLeaderStep, drop_late_copies, plan, resumed_head},
+    repair::{PendingLeaderStep, drop_late_uploads, plan, resumed_prefix},
     scan::RecoveredLog,
 };
 use ottla_types::TopicPartitionId;
@@ -36,7 +36,7 @@ impl Broker {
         let mut whole: Vec<_> = segments.finished().map(Arc::unwrap_or_clone).collect();
         RecoveredLog::sort(&mut whole);
         let pending_leader = PendingLeaderLog::of(&replica.partition);
-        drop_late_copies(&pending_leader, epoch, &mut whole);
+        drop_late_uploads(&pending_leader, epoch, &mut whole);
         let own = &pending_leader.lineage;
         match plan(&pending_leader, epoch, &whole, segments.deleted_end()) {
             PendingLeaderStep::Lead => {}
@@ -55,7 +55,7 @@ impl Broker {
                     producers,
                     own.log_start..own.local_start,
                 );
-                let head = resumed_head(own, chain, segments, segments.deleted_end()).ok()?;
+                let head = resumed_prefix(own, chain, segments, segments.deleted_end()).ok()?;
                 resume(env, replica, log, head, &object.whole_log);
             }
             PendingLeaderStep::AttachRemotePrefix(last) => {
@@ -64,11 +64,11 @@ impl Broker {
                 let producers = object.producers.at_local_start(end, &object.aborted);
                 let log_start = replica.partition.log_start();
                 let head =
-                    RecoveredLog::head_of(own, log_start, &whole, last, object.epochs.entries(), producers);
+                    RecoveredLog::prefix_of(own, log_start, &whole, last, object.epochs.entries(), producers);
                 if head.has_records() {
                     log.loss = replica.partition.loss_after(&head);
                     log.attach_head(&head, &object.whole_log);
-                    replica.partition.head_attached(&head, log.producers(), &mut Effects::default());
+                    replica.partition.on_prefix_attached(&head, log.producers(), &mut Effects::default());
                     replica.seen_high_watermark = replica.partition.high_watermark();
                     env.note(Observation::Tiers {
                         tp,
@@ -95,7 +95,7 @@ fn resume(env: &mut Env<'_>, replica: &mut Replica, log: &mut Log, head: RemoteP
         let (_, mut batch) = marker_batch(env, replica.tp, producer, marker);
         let epoch = replica.partition.leader_epoch();
         assign_offsets(&mut batch, log.end(), epoch);
-        replica.partition.replicated(env.wall, &batch.info, epoch, batch.end(), &mut Effects::default());
+        replica.partition.on_replicated(env.wall, &batch.info, epoch, batch.end(), &mut Effects::default());
         log.append(batch);
     }
     log.sync_to(log.end());

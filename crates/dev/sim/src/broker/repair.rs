@@ -70,8 +70,8 @@ impl ReplicaRepair {
                 }
             }
             (Job::Read { source, read }, found) => {
-                if let Some(is_healthy) = read.answered(found.map(|it| served(&it))) {
-                    return self.repair.source_read(env.now, *source, is_healthy);
+                if let Some(is_healthy) = read.on_response(found.map(|it| served(&it))) {
+                    return self.repair.on_source_verified(env.now, *source, is_healthy);
                 }
             }
         }
@@ -85,9 +85,10 @@ impl ReplicaRepair {
             Job::Copy { results, untried } => match untried.last() {
                 Some(&(to, last)) => (to, last.max(own.local_start())),
                 None => {
-                    return self
-                        .repair
-                        .copied(env.now, results.values().copied().fold(RepairResult::All, Ord::max));
+                    return self.repair.on_copy_result(
+                        env.now,
+                        results.values().copied().fold(RepairResult::All, Ord::max),
+                    );
                 }
             },
             Job::Read { source, read } => {

@@ -233,7 +233,7 @@ fn expire(
 ) -> (Offset, Vec<RemoteRequest>) {
     let abandoned_before =
         if env.has_bug(InjectedBug::NeverSweep) { Millis(0) } else { env.remote.now.plus(-GRACE_MS) };
-    let sweep = Sweep { segments, leader_epoch, abandoned_before, is_whole: &|_| false };
+    let sweep = Sweep { segments, leader_epoch, abandoned_before, is_intact: &|_| false };
     let Expiry { log_start, mut obsolete } = sweep.expiry(log, limits, env.wall);
     if env.has_bug(InjectedBug::SweepUncovered) {
         obsolete.extend(segments.copying().filter(|segment| segment.started < abandoned_before));

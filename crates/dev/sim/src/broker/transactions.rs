@@ -152,7 +152,7 @@ impl Broker {
         let result = (!results.is_empty()).then_some(|markers: &Markers, partition: &TopicPartition| {
             results.get(&(markers.producer.producer_id, partition.clone())).copied()
         });
-        let next = self.markers.answered(env.now, to, markers, result);
+        let next = self.markers.on_response(env.now, to, markers, result);
         self.send_next(env, next);
     }
 }

@@ -66,7 +66,10 @@ impl Broker {
         };
         let replica = tp.and_then(|tp| self.replicas.get_mut(&tp));
         let Some((tp, verification)) = replica.and_then(|replica| {
-            Some((replica.tp, replica.partition.verify(producer.producer_id, producer.producer_epoch)?))
+            Some((
+                replica.tp,
+                replica.partition.begin_verification(producer.producer_id, producer.producer_epoch)?,
+            ))
         }) else {
             return self.write_verified(env, client, &producer, write);
         };
@@ -81,7 +84,12 @@ impl Broker {
         let partitions = vec![TopicPartition::new(topic.name.clone(), tp.partition)];
         let producer = joining.producer.clone();
         let command = if adds {
-            Command::AddPartitions(AddPartitions { producer, partitions, client_version: 2, waits: false })
+            Command::AddPartitions(AddPartitions {
+                producer,
+                partitions,
+                client_version: 2,
+                should_wait: false,
+            })
         } else {
             Command::VerifyPartitions(VerifyPartitions { producer, partitions })
         };
@@ -111,7 +119,7 @@ impl Broker {
         let producer_id = producer.producer_id;
         let epoch = producer.producer_epoch;
         let Some(replica) = self.replicas.get_mut(&tp) else { return };
-        match (replica.partition.verified(producer_id, epoch, verification, answer), write) {
+        match (replica.partition.verification_result(producer_id, epoch, verification, answer), write) {
             (ErrorCode::NONE, write) => self.write_verified(env, (to, id), &producer, write),
             (error, Write::Batch(..)) => env.send(to, Message::Produced { id, result: Err(error) }),
             (error, Write::Offsets(_)) => env.send(to, Message::GroupAnswer { id, answer: Err(error) }),

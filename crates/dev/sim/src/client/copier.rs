@@ -403,7 +403,7 @@ impl Copier {
                     producer,
                     partitions,
                     client_version,
-                    waits: true,
+                    should_wait: true,
                 }))
             }
             Call::End { commit } => to_coordinator(Command::End(EndTxn { producer, commit, client_version })),

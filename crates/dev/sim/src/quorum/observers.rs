@@ -29,7 +29,7 @@ pub(super) struct PendingFetch {
 impl Controller {
     pub(super) fn fetch_log(&mut self, env: &Env<'_>, (to, id): (Addr, u64), request: Box<FetchRequest>) {
         let deadline = env.now.plus(request.max_wait_ms.into());
-        self.core.observer_asked(to);
+        self.core.record_observer_request(to);
         self.waiting.retain(|waiting| waiting.to != to);
         self.waiting.push(PendingFetch { to, id, request, deadline });
     }

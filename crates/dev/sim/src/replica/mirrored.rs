@@ -59,7 +59,7 @@ impl Replica {
 
     fn write_copied(&mut self, env: &mut Env<'_>, log: &mut Log, batch: Batch) {
         let mut effects = Effects::default();
-        self.partition.appended_mirrored(
+        self.partition.on_mirrored_append(
             (env.now, env.wall),
             &batch.info,
             batch.leader_epoch,

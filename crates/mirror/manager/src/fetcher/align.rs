@@ -36,7 +36,7 @@ impl Fetcher {
         let mut due = Vec::new();
         for key in keys {
             let Some(entry) = self.entries.get(&key) else { continue };
-            match entry.job.led.replica.copied_log() {
+            match entry.job.led.replica.mirrored_log() {
                 Some(local) => due.push((entry.job.clone(), local)),
                 None => self.fail(key, MirrorProblem::Waiting(MirrorWriteError::Disk.to_string())),
             }
@@ -63,7 +63,7 @@ impl Fetcher {
         source: &SourceLog,
     ) -> Result<(), MirrorProblem> {
         let replica = &job.led.replica;
-        job.led.progress.lock().record_source_end(source.end, self.link.parts.clock.wall());
+        job.led.progress.lock().record_source_end(source.end, self.link.context.clock.wall());
         let batch_at = |offset| {
             if offset < replica.view().local_start {
                 Ok(None)
@@ -75,7 +75,7 @@ impl Fetcher {
             }
         };
         let entry = self.entries.get_mut(&replica.id()).ok_or(MirrorProblem::Unchecked)?;
-        let cursor = entry.cursor.insert(Cursor::align(job.terms, local, source, &batch_at)?);
+        let cursor = entry.cursor.insert(Cursor::align(job.params, local, source, &batch_at)?);
         self.core.assign(replica.id(), job.source_epoch, position(cursor));
         Ok(())
     }
@@ -90,38 +90,41 @@ impl Fetcher {
             Err(Error::Unsupported { .. }) => EpochEnds::new(),
             Err(error) => return vec![Err(MirrorProblem::Waiting(error.to_string())); due.len()],
         };
-        let asked: Vec<_> =
+        let leaders: Vec<_> =
             due.iter().map(|(job, _)| (job.led.replica.name().clone(), self.leader)).collect();
-        let starts = self.source.client.offsets_at(asked.clone(), OffsetSpec::EARLIEST).await;
-        let ends = self.source.client.offsets_at(asked.clone(), OffsetSpec::LATEST).await;
+        let starts = self.source.client.offsets_at(leaders.clone(), OffsetSpec::EARLIEST).await;
+        let ends = self.source.client.offsets_at(leaders.clone(), OffsetSpec::LATEST).await;
         let log = |at: &TopicPartition| {
             let epoch_end = epoch_ends.get(at).copied().unwrap_or(Ok(EpochEnd::UNKNOWN))?;
             Ok(SourceLog { start: starts[at]?, end: ends[at]?, epoch_end })
         };
-        asked.iter().map(|(at, _)| log(at).map_err(MirrorProblem::of_code)).collect()
+        leaders.iter().map(|(at, _)| log(at).map_err(MirrorProblem::of_code)).collect()
     }
 
     /// Returns the end of the last common epoch of each partition.
     async fn epoch_ends<'a>(&self, due: &'a [(PartitionToMirror, MirroredLog)]) -> Result<EpochEnds, Error> {
         // After a cutover and another `--start`, the local log can end with epochs that the source never had.
-        let known = |job: &PartitionToMirror| if job.source_epoch < 0 { i32::MAX } else { job.source_epoch };
-        let mut open: Vec<_> =
-            due.iter().map(|(job, local)| (job, local, local.last_epoch().min(known(job)))).collect();
+        let highest_source_epoch =
+            |job: &PartitionToMirror| if job.source_epoch < 0 { i32::MAX } else { job.source_epoch };
+        let mut unresolved: Vec<_> = due
+            .iter()
+            .map(|(job, local)| (job, local, local.last_epoch().min(highest_source_epoch(job))))
+            .collect();
         let mut ends = EpochEnds::new();
-        while !open.is_empty() {
-            let answers = self.ask_for_epochs(&open).await?;
-            let next = |(job, local, asked): EpochQuery<'a>| {
-                let answer = answers.get(job.led.replica.name())?.ok()?;
-                Some((job, local, next_epoch_to_ask(local, asked, answer)?))
+        while !unresolved.is_empty() {
+            let responses = self.ask_for_epochs(&unresolved).await?;
+            let next = |(job, local, requested_epoch): EpochQuery<'a>| {
+                let epoch_end = responses.get(job.led.replica.name())?.ok()?;
+                Some((job, local, next_epoch_to_ask(local, requested_epoch, epoch_end)?))
             };
-            open = open.into_iter().filter_map(next).collect();
-            ends.extend(answers);
+            unresolved = unresolved.into_iter().filter_map(next).collect();
+            ends.extend(responses);
         }
         Ok(ends)
     }
 
-    async fn ask_for_epochs(&self, questions: &[EpochQuery<'_>]) -> Result<EpochEnds, Error> {
-        let request = epochs_request(questions);
+    async fn ask_for_epochs(&self, queries: &[EpochQuery<'_>]) -> Result<EpochEnds, Error> {
+        let request = epochs_request(queries);
         let (_, response) =
             self.source.client.once_in_versions(2..=4, Destination::Node(self.leader), |_| request).await?;
         let mut ends = EpochEnds::new();
@@ -168,9 +171,9 @@ impl Fetcher {
     }
 }
 
-fn epochs_request(questions: &[EpochQuery<'_>]) -> OffsetForLeaderEpochRequest {
+fn epochs_request(queries: &[EpochQuery<'_>]) -> OffsetForLeaderEpochRequest {
     let topics =
-        questions.chunk_by(|a, b| a.0.led.replica.id().topic == b.0.led.replica.id().topic).map(|of_topic| {
+        queries.chunk_by(|a, b| a.0.led.replica.id().topic == b.0.led.replica.id().topic).map(|of_topic| {
             let partitions = of_topic.iter().map(|(job, _, epoch)| {
                 OffsetForLeaderPartition::default()
                     .with_partition(job.led.replica.name().partition)
@@ -190,9 +193,9 @@ fn truncate_if_allowed(job: &PartitionToMirror, problem: MirrorProblem) -> Mirro
     if replica.is_unsafe_to_truncate(fork) {
         return problem.into_untruncatable();
     }
-    let Some(offset) = problem.truncation(job.terms.consent) else { return problem };
-    let seen = LogEnd { leader_epoch: job.terms.leader_epoch, offset: end };
-    match block_in_place(|| replica.truncate_mirrored(seen, offset)) {
+    let Some(offset) = problem.truncation(job.params.consent) else { return problem };
+    let expected_end = LogEnd { leader_epoch: job.params.leader_epoch, offset: end };
+    match block_in_place(|| replica.truncate_mirrored(expected_end, offset)) {
         Ok(path) => {
             warn!(
                 "The mirror has removed the offsets {offset} to {} of {}. {} keeps them. Read the files with \
@@ -201,7 +204,7 @@ fn truncate_if_allowed(job: &PartitionToMirror, problem: MirrorProblem) -> Mirro
                 replica.name(),
                 path.display()
             );
-            MirrorProblem::NeedsEpoch(seen.leader_epoch)
+            MirrorProblem::NeedsEpoch(expected_end.leader_epoch)
         }
         Err(error) => MirrorProblem::Waiting(error.to_string()),
     }

@@ -30,15 +30,15 @@ pub(super) struct TopicIdMap {
 
 impl TopicIdMap {
     pub(super) fn of(jobs: &[PartitionToMirror]) -> Self {
-        let mut names = Self::default();
+        let mut map = Self::default();
         for PartitionToMirror { led, source_id, .. } in jobs {
             let name = &led.replica.name().topic;
             let id = led.replica.id().topic;
-            names.at_source.entry(id).or_insert_with(|| (topic_name(name), *source_id));
-            names.by_name.insert(name.clone(), id);
-            names.by_source_id.insert(*source_id, id);
+            map.at_source.entry(id).or_insert_with(|| (topic_name(name), *source_id));
+            map.by_name.insert(name.clone(), id);
+            map.by_source_id.insert(*source_id, id);
         }
-        names
+        map
     }
 
     pub(super) fn versions(&self) -> RangeInclusive<i16> {
@@ -83,17 +83,17 @@ impl TopicIdMap {
 
     /// Returns the partitions of a response by their local ids.
     pub(super) fn partitions(&self, response: FetchResponse) -> Vec<(TopicPartitionId, PartitionData)> {
-        let mut found = Vec::new();
-        for answered in response.responses {
-            let topic = match answered.topic_id.is_nil() {
-                true => self.by_name.get(answered.topic.as_str()),
-                false => self.by_source_id.get(&TopicId(answered.topic_id)),
+        let mut partitions = Vec::new();
+        for topic_response in response.responses {
+            let topic = match topic_response.topic_id.is_nil() {
+                true => self.by_name.get(topic_response.topic.as_str()),
+                false => self.by_source_id.get(&TopicId(topic_response.topic_id)),
             };
             let Some(&topic) = topic else { continue };
             let keyed =
                 |data: PartitionData| (TopicPartitionId { topic, partition: data.partition_index }, data);
-            found.extend(answered.partitions.into_iter().map(keyed));
+            partitions.extend(topic_response.partitions.into_iter().map(keyed));
         }
-        found
+        partitions
     }
 }

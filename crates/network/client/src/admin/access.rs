@@ -32,8 +32,8 @@ impl Client {
                 .with_operation(ANY)
                 .with_permission_type(ANY)
         };
-        self.call("describeAcls", Destination::Controller, request, |_, answer| {
-            Error::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer.resources)
+        self.call("describeAcls", Destination::Controller, request, |_, response| {
+            Error::check(response.error_code, response.error_message.as_deref()).map(|()| response.resources)
         })
         .await
     }
@@ -44,8 +44,11 @@ impl Client {
     /// The cluster's first error.
     pub async fn create_acls(&self, acls: Vec<AclCreation>) -> Result<(), Error> {
         let request = |_| CreateAclsRequest::default().with_creations(acls.clone());
-        self.call("createAcls", Destination::Controller, request, |_, answer| {
-            answer.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+        self.call("createAcls", Destination::Controller, request, |_, response| {
+            response
+                .results
+                .iter()
+                .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
         })
         .await
     }
@@ -56,14 +59,14 @@ impl Client {
     /// The cluster's first error.
     pub async fn delete_acls(&self, filters: Vec<DeleteAclsFilter>) -> Result<usize, Error> {
         let request = |_| DeleteAclsRequest::default().with_filters(filters.clone());
-        self.call("deleteAcls", Destination::Controller, request, |_, answer| {
-            for result in &answer.filter_results {
+        self.call("deleteAcls", Destination::Controller, request, |_, response| {
+            for result in &response.filter_results {
                 Error::check(result.error_code, result.error_message.as_deref())?;
                 for acl in &result.matching_acls {
                     Error::check(acl.error_code, acl.error_message.as_deref())?;
                 }
             }
-            Ok(answer.filter_results.iter().map(|result| result.matching_acls.len()).sum())
+            Ok(response.filter_results.iter().map(|result| result.matching_acls.len()).sum())
         })
         .await
     }
@@ -77,8 +80,8 @@ impl Client {
             let users = names.iter().map(|name| UserName::default().with_name(text(name)));
             DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()))
         };
-        self.call("describeUserScramCredentials", Destination::Any, request, |_, answer| {
-            Error::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer.results)
+        self.call("describeUserScramCredentials", Destination::Any, request, |_, response| {
+            Error::check(response.error_code, response.error_message.as_deref()).map(|()| response.results)
         })
         .await
     }
@@ -89,8 +92,11 @@ impl Client {
     /// The cluster's first error.
     pub async fn alter_users(&self, changes: AlterUserScramCredentialsRequest) -> Result<(), Error> {
         let request = |_| changes.clone();
-        self.call("alterUserScramCredentials", Destination::Controller, request, |_, answer| {
-            answer.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+        self.call("alterUserScramCredentials", Destination::Controller, request, |_, response| {
+            response
+                .results
+                .iter()
+                .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
         })
         .await
     }
@@ -109,9 +115,9 @@ impl Client {
                 .with_components(filter.clone().unwrap_or_default())
                 .with_strict(filter.is_some())
         };
-        self.call("describeClientQuotas", Destination::Any, request, |_, answer| {
-            Error::check(answer.error_code, answer.error_message.as_deref())?;
-            Ok(answer.entries.unwrap_or_default())
+        self.call("describeClientQuotas", Destination::Any, request, |_, response| {
+            Error::check(response.error_code, response.error_message.as_deref())?;
+            Ok(response.entries.unwrap_or_default())
         })
         .await
     }
@@ -122,8 +128,11 @@ impl Client {
     /// The cluster's error.
     pub async fn alter_quotas(&self, entry: alter_client_quotas_request::EntryData) -> Result<(), Error> {
         let request = |_| AlterClientQuotasRequest::default().with_entries(vec![entry.clone()]);
-        self.call("alterClientQuotas", Destination::Controller, request, |_, answer| {
-            answer.entries.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+        self.call("alterClientQuotas", Destination::Controller, request, |_, response| {
+            response
+                .entries
+                .iter()
+                .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
         })
         .await
     }

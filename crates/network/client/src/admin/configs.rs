@@ -106,18 +106,21 @@ impl Client {
         let keys: Option<Vec<_>> = keys.map(|keys| keys.iter().map(|key| text(key)).collect());
         let request = |_| {
             let resources = resources.iter().map(|resource| {
-                let wanted = DescribeConfigsResource::default().with_resource_type(resource.kind as i8);
-                wanted.with_resource_name(text(&resource.name)).with_configuration_keys(keys.clone())
+                let request_resource =
+                    DescribeConfigsResource::default().with_resource_type(resource.kind as i8);
+                request_resource
+                    .with_resource_name(text(&resource.name))
+                    .with_configuration_keys(keys.clone())
             });
             DescribeConfigsRequest::default()
                 .with_resources(resources.collect())
                 .with_include_synonyms(synonyms)
         };
-        let places: HashMap<&str, usize> = resources.iter().map(|one| &*one.name).zip(0..).collect();
-        self.call("describeConfigs", first.node(), request, |_, answer| {
+        let index_by_name: HashMap<&str, usize> = resources.iter().map(|one| &*one.name).zip(0..).collect();
+        self.call("describeConfigs", first.node(), request, |_, response| {
             let mut configs = vec![Ok(Config::default()); resources.len()];
-            for result in answer.results {
-                let Some(at) = places.get(result.resource_name.as_str()) else { continue };
+            for result in response.results {
+                let Some(at) = index_by_name.get(result.resource_name.as_str()) else { continue };
                 match Error::check(result.error_code, result.error_message.as_deref()) {
                     Err(error) if error.is_retriable() => return Err(error),
                     checked => configs[*at] = checked.map(|()| Config(result.configs)),
@@ -156,10 +159,12 @@ impl Client {
     /// Sends one request for resources of one kind and one node. Returns a result for each resource.
     async fn alter_batch(&self, batch: &[ConfigChange]) -> Vec<Result<(), Error>> {
         let Some((first, _)) = batch.first() else { return Vec::new() };
-        let request =
-            |_| IncrementalAlterConfigsRequest::default().with_resources(batch.iter().map(altered).collect());
-        let results =
-            self.call("incrementalAlterConfigs", first.node(), request, |_, answer| results(batch, &answer));
+        let request = |_| {
+            IncrementalAlterConfigsRequest::default()
+                .with_resources(batch.iter().map(to_request_resource).collect())
+        };
+        let results = self
+            .call("incrementalAlterConfigs", first.node(), request, |_, response| results(batch, &response));
         results.await.unwrap_or_else(|error| vec![Err(error); batch.len()])
     }
 
@@ -172,12 +177,12 @@ impl Client {
             0 => ListConfigResourcesRequest::default(),
             _ => ListConfigResourcesRequest::default().with_resource_types(vec![kind as i8]),
         };
-        self.call("listConfigResources", Destination::Any, request, |version, answer| {
-            Error::check(answer.error_code, None)?;
+        self.call("listConfigResources", Destination::Any, request, |version, response| {
+            Error::check(response.error_code, None)?;
             if version == 0 && kind != ConfigScope::ClientMetrics {
                 return Err(Error::from_code(ErrorCode::UNSUPPORTED_VERSION, None));
             }
-            Ok(answer.config_resources.iter().map(|resource| resource.resource_name.to_string()).collect())
+            Ok(response.config_resources.iter().map(|resource| resource.resource_name.to_string()).collect())
         })
         .await
     }
@@ -191,7 +196,7 @@ fn batches(changes: &[ConfigChange]) -> impl Iterator<Item = &[ConfigChange]> {
     runs.flat_map(|run| run.chunks(MAX_TOPICS))
 }
 
-fn altered((resource, changes): &ConfigChange) -> AlterConfigsResource {
+fn to_request_resource((resource, changes): &ConfigChange) -> AlterConfigsResource {
     let changes = changes.iter().map(|(key, value)| {
         let change = AlterableConfig::default().with_name(text(key));
         match value {
@@ -208,10 +213,10 @@ fn altered((resource, changes): &ConfigChange) -> AlterConfigsResource {
 /// is safe because repeating a change is harmless.
 fn results(
     batch: &[ConfigChange],
-    answer: &IncrementalAlterConfigsResponse,
+    response: &IncrementalAlterConfigsResponse,
 ) -> Result<Vec<Result<(), Error>>, Error> {
     let by_name: HashMap<_, _> =
-        answer.responses.iter().map(|one| (one.resource_name.as_str(), one)).collect();
+        response.responses.iter().map(|one| (one.resource_name.as_str(), one)).collect();
     let result = |(resource, _): &ConfigChange| {
         let result = match by_name.get(resource.name.as_str()) {
             Some(one) => Error::check(one.error_code, one.error_message.as_deref()),
@@ -248,8 +253,8 @@ mod tests {
         let codes = |code: ErrorCode| {
             let one = |name| AlterConfigsResourceResponse::default().with_resource_name(text(name));
             let responses = vec![one("1").with_error_code(code.0), one("0")];
-            let answer = IncrementalAlterConfigsResponse::default().with_responses(responses);
-            let results = results(&changes(ConfigScope::Topic, 3), &answer).ok()?;
+            let response = IncrementalAlterConfigsResponse::default().with_responses(responses);
+            let results = results(&changes(ConfigScope::Topic, 3), &response).ok()?;
             Some(results.into_iter().map(|result| result.map_err(|error| error.code())).collect::<Vec<_>>())
         };
         let gone = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;

@@ -99,13 +99,13 @@ impl Client {
     pub(super) async fn find_coordinator(&self, kind: i8, key: &str) -> Result<Node, Error> {
         let request =
             |_| FindCoordinatorRequest::default().with_key_type(kind).with_coordinator_keys(vec![text(key)]);
-        self.call("findCoordinator", Destination::Any, request, |_, answer| {
-            let Some(found) = answer.coordinators.first() else {
+        self.call("findCoordinator", Destination::Any, request, |_, response| {
+            let Some(coordinator) = response.coordinators.first() else {
                 return Err(Error::from_code(ErrorCode::COORDINATOR_NOT_AVAILABLE, None));
             };
-            Error::check(found.error_code, found.error_message.as_deref())?;
-            let address = (found.host.as_str().into(), u16::try_from(found.port).unwrap_or(0));
-            Ok(Node { id: found.node_id.0, address, rack: None, fenced: false })
+            Error::check(coordinator.error_code, coordinator.error_message.as_deref())?;
+            let address = (coordinator.host.as_str().into(), u16::try_from(coordinator.port).unwrap_or(0));
+            Ok(Node { id: coordinator.node_id.0, address, rack: None, fenced: false })
         })
         .await
     }
@@ -139,9 +139,9 @@ impl Client {
                 let request = if version >= 4 { request.with_states_filter(texts(states)) } else { request };
                 if version >= 5 { request.with_types_filter(texts(kinds)) } else { request }
             };
-            let found = self.call("listGroups", Destination::Node(node.id), request, |_, answer| {
-                Error::check(answer.error_code, None)?;
-                let listed = answer.groups.into_iter().map(|group| GroupListing {
+            let listings = self.call("listGroups", Destination::Node(node.id), request, |_, response| {
+                Error::check(response.error_code, None)?;
+                let listed = response.groups.into_iter().map(|group| GroupListing {
                     id: group.group_id.to_string(),
                     kind: group.group_type.to_string(),
                     state: group.group_state.to_string(),
@@ -149,7 +149,7 @@ impl Client {
                 });
                 Ok::<_, Error>(listed.collect::<Vec<_>>())
             });
-            groups.extend(found.await?);
+            groups.extend(listings.await?);
         }
         Ok(groups)
     }
@@ -162,37 +162,40 @@ impl Client {
         Box::pin(async move {
             let coordinator = self.coordinator(id).await?;
             let request = |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
-            let found = self.call::<_, _, Error>(
+            let described = self.call::<_, _, Error>(
                 "describeConsumerGroups",
                 Destination::Group(id),
                 request,
-                |_, answer| {
-                    let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
+                |_, response| {
+                    let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
                     Error::check(group.error_code, group.error_message.as_deref())?;
                     Ok(modern_group(group, coordinator.clone()))
                 },
             );
-            let refusal = match found.await {
+            let first_error = match described.await {
                 Err(error)
                     if [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION]
                         .contains(&error.code()) =>
                 {
                     error
                 }
-                found => return found,
+                described => return described,
             };
             let request = |_| DescribeGroupsRequest::default().with_groups(vec![text(id).into()]);
-            let found = self.call("describeConsumerGroups", Destination::Group(id), request, |_, answer| {
-                let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
-                Error::check(group.error_code, group.error_message.as_deref())?;
-                if !["", "consumer"].contains(&group.protocol_type.as_str()) {
-                    let protocol = group.protocol_type.to_string();
-                    return Err(Error::NoConsumerGroup { group: id.to_owned(), protocol });
-                }
-                Ok(classic_group(group, coordinator.clone()))
-            });
+            let described =
+                self.call("describeConsumerGroups", Destination::Group(id), request, |_, response| {
+                    let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
+                    Error::check(group.error_code, group.error_message.as_deref())?;
+                    if !["", "consumer"].contains(&group.protocol_type.as_str()) {
+                        let protocol = group.protocol_type.to_string();
+                        return Err(Error::NoConsumerGroup { group: id.to_owned(), protocol });
+                    }
+                    Ok(classic_group(group, coordinator.clone()))
+                });
             // If both requests fail with the same code, the first has the more helpful message.
-            found.await.map_err(|error| if error.code() == refusal.code() { refusal } else { error })
+            described
+                .await
+                .map_err(|error| if error.code() == first_error.code() { first_error } else { error })
         })
     }
 
@@ -236,12 +239,12 @@ impl Client {
     ) -> BoxFuture<'a, Result<OffsetsWithMetadata, Error>> {
         Box::pin(async move {
             let request = |_| {
-                let wanted = OffsetFetchRequestGroup::default().with_group_id(text(group).into());
-                OffsetFetchRequest::default().with_groups(vec![wanted.with_topics(topics.clone())])
+                let request_group = OffsetFetchRequestGroup::default().with_group_id(text(group).into());
+                OffsetFetchRequest::default().with_groups(vec![request_group.with_topics(topics.clone())])
             };
-            self.call("offsetFetch", Destination::Group(group), request, |_, answer| {
+            self.call("offsetFetch", Destination::Group(group), request, |_, response| {
                 let mut offsets = BTreeMap::new();
-                for group in answer.groups {
+                for group in response.groups {
                     Error::check(group.error_code, None)?;
                     for topic in group.topics {
                         for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0)
@@ -292,8 +295,8 @@ impl Client {
                     .with_generation_id_or_member_epoch(generation)
                     .with_topics(topics.collect())
             };
-            self.call("offsetCommit", Destination::Group(group), request, |_, answer| {
-                let results = answer.topics.iter().flat_map(|topic| {
+            self.call("offsetCommit", Destination::Group(group), request, |_, response| {
+                let results = response.topics.iter().flat_map(|topic| {
                     let partitions = topic.partitions.iter().filter(|partition| partition.error_code != 0);
                     partitions.map(|partition| {
                         (
@@ -316,8 +319,8 @@ impl Client {
     /// The coordinator's error.
     pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
         let request = |_| DeleteGroupsRequest::default().with_groups_names(vec![text(group).into()]);
-        self.call("deleteGroups", Destination::Group(group), request, |_, answer| {
-            answer.results.iter().try_for_each(|result| Error::check(result.error_code, None))
+        self.call("deleteGroups", Destination::Group(group), request, |_, response| {
+            response.results.iter().try_for_each(|result| Error::check(result.error_code, None))
         })
         .await
     }
@@ -334,14 +337,14 @@ impl Client {
         let request = |_| {
             let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
                 let partition = |index| OffsetDeleteRequestPartition::default().with_partition_index(index);
-                let wanted = OffsetDeleteRequestTopic::default().with_name(topic_name(topic));
-                wanted.with_partitions(partitions.into_iter().map(partition).collect())
+                let request_topic = OffsetDeleteRequestTopic::default().with_name(topic_name(topic));
+                request_topic.with_partitions(partitions.into_iter().map(partition).collect())
             });
             OffsetDeleteRequest::default().with_group_id(text(group).into()).with_topics(topics.collect())
         };
-        self.call("offsetDelete", Destination::Group(group), request, |_, answer| {
-            Error::check(answer.error_code, None)?;
-            let results = answer.topics.iter().flat_map(|topic| {
+        self.call("offsetDelete", Destination::Group(group), request, |_, response| {
+            Error::check(response.error_code, None)?;
+            let results = response.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|partition| {
                     let at = TopicPartition::new(topic.name.as_str(), partition.partition_index);
                     (at, ErrorCode(partition.error_code))
@@ -353,7 +356,7 @@ impl Client {
     }
 }
 
-pub(super) fn missing(id: &str) -> Error {
+pub(super) fn group_not_found(id: &str) -> Error {
     Action::FindGroup(id.to_owned()).failed(ErrorCode::GROUP_ID_NOT_FOUND)
 }
 

@@ -48,9 +48,10 @@ impl Client {
                 return Ok(offsets);
             }
             for (leader, partitions) in self.leaders(partitions).await? {
-                for (at, offset) in
-                    answers(&partitions, self.list_offsets(leader, &partitions, spec, left).await?)
-                {
+                for (at, offset) in offsets_from_response(
+                    &partitions,
+                    self.list_offsets(leader, &partitions, spec, left).await?,
+                ) {
                     let offset = offset.map_err(|code| Error::from_code(code, None).retriable_if_temporary());
                     offsets.insert(at, offset?.0);
                 }
@@ -86,12 +87,12 @@ impl Client {
                 by_leader.entry(leader).or_default().push(at);
             }
         }
-        let asked = join_all(by_leader.into_iter().map(|(leader, partitions)| async move {
+        let requests = join_all(by_leader.into_iter().map(|(leader, partitions)| async move {
             let response = self.list_offsets(leader, &partitions, spec, self.request_timeout).await;
-            answers(&partitions, response.unwrap_or_default())
+            offsets_from_response(&partitions, response.unwrap_or_default())
         }));
         Box::pin(async move {
-            offsets.extend(asked.await.into_iter().flatten());
+            offsets.extend(requests.await.into_iter().flatten());
             offsets
         })
     }
@@ -128,11 +129,11 @@ impl Client {
             }
             partitions.retain(|at| !starts.contains_key(at));
             for (leader, led) in self.leaders(&partitions).await? {
-                let request = |_| deletion(&led, &ends, before, left);
-                let (_, answer) =
+                let request = |_| delete_records_request(&led, &ends, before, left);
+                let (_, response) =
                     self.once("deleteRecords", Destination::Node(leader), left, request).await?;
                 let mut result = Ok(());
-                for topic in answer.topics {
+                for topic in response.topics {
                     for one in topic.partitions {
                         result = result.and(Error::check(one.error_code, None));
                         let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
@@ -175,9 +176,9 @@ impl Client {
 /// Builds the request as a consumer, because a replica would get log end offsets instead of high watermarks.
 fn request(partitions: &[TopicPartition], spec: OffsetSpec, timeout: Duration) -> ListOffsetsRequest {
     let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
-        let wanted =
+        let request_partition =
             |index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(spec.0);
-        let partitions = partitions.into_iter().map(wanted).collect();
+        let partitions = partitions.into_iter().map(request_partition).collect();
         ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(partitions)
     });
     let request = ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics.collect());
@@ -185,9 +186,9 @@ fn request(partitions: &[TopicPartition], spec: OffsetSpec, timeout: Duration) -
 }
 
 /// Returns an entry for each requested partition, and for no other.
-fn answers(asked: &[TopicPartition], response: ListOffsetsResponse) -> OffsetsWithEpochs {
+fn offsets_from_response(partitions: &[TopicPartition], response: ListOffsetsResponse) -> OffsetsWithEpochs {
     let mut offsets: OffsetsWithEpochs =
-        asked.iter().map(|at| (at.clone(), Err(ErrorCode::NETWORK_EXCEPTION))).collect_tree();
+        partitions.iter().map(|at| (at.clone(), Err(ErrorCode::NETWORK_EXCEPTION))).collect_tree();
     for topic in response.topics {
         for one in topic.partitions {
             if let Some(entry) =
@@ -202,18 +203,18 @@ fn answers(asked: &[TopicPartition], response: ListOffsetsResponse) -> OffsetsWi
 }
 
 /// Builds the DeleteRecords request. `before` applies to the partitions that are not in `ends`.
-fn deletion(
+fn delete_records_request(
     partitions: &[TopicPartition],
     ends: &BTreeMap<TopicPartition, i64>,
     before: i64,
     timeout: Duration,
 ) -> DeleteRecordsRequest {
     let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
-        let wanted = |index| {
+        let request_partition = |index| {
             let offset = *ends.get(&TopicPartition::new(topic, index)).unwrap_or(&before);
             DeleteRecordsPartition::default().with_partition_index(index).with_offset(offset)
         };
-        let partitions = partitions.into_iter().map(wanted).collect();
+        let partitions = partitions.into_iter().map(request_partition).collect();
         DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(partitions)
     });
     let request = DeleteRecordsRequest::default().with_topics(topics.collect());
@@ -232,7 +233,10 @@ mod tests {
     fn names_the_end_offset_when_all_records_are_deleted() {
         let at = TopicPartition::new("t", 0);
         let ends = BTreeMap::from([(at.clone(), 9)]);
-        assert_eq!(deletion(&[at], &ends, -1, Duration::ZERO).topics[0].partitions[0].offset, 9);
+        assert_eq!(
+            delete_records_request(&[at], &ends, -1, Duration::ZERO).topics[0].partitions[0].offset,
+            9
+        );
     }
 
     #[test]
@@ -240,14 +244,14 @@ mod tests {
         let asked = [0, 1, 2].map(|index| TopicPartition::new("t", index));
         let sent = request(&asked, OffsetSpec::LATEST, Duration::ZERO);
         assert_eq!((sent.replica_id.0, sent.topics[0].partitions.len()), (-1, 3));
-        let answer = |index, code| {
-            let answer = ListOffsetsPartitionResponse::default().with_partition_index(index);
-            answer.with_error_code(code).with_offset(9)
+        let response = |index, code| {
+            let response = ListOffsetsPartitionResponse::default().with_partition_index(index);
+            response.with_error_code(code).with_offset(9)
         };
         let topic = ListOffsetsTopicResponse::default()
             .with_name(sent.topics[0].name.clone())
-            .with_partitions(vec![answer(0, 0), answer(1, 6), answer(3, 0)]);
-        let ends = answers(&asked, ListOffsetsResponse::default().with_topics(vec![topic]));
+            .with_partitions(vec![response(0, 0), response(1, 6), response(3, 0)]);
+        let ends = offsets_from_response(&asked, ListOffsetsResponse::default().with_topics(vec![topic]));
         assert_eq!(
             Vec::from_iter(ends.into_values()),
             [Ok((9, -1)), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER), Err(ErrorCode::NETWORK_EXCEPTION)]

@@ -66,10 +66,10 @@ impl Client {
         let request = |_| {
             ListPartitionReassignmentsRequest::default().with_timeout_ms(REASSIGN_TIMEOUT).with_topics(None)
         };
-        self.call("listPartitionReassignments", Destination::Controller, request, |_, answer| {
-            Error::check(answer.error_code, answer.error_message.as_deref())?;
+        self.call("listPartitionReassignments", Destination::Controller, request, |_, response| {
+            Error::check(response.error_code, response.error_message.as_deref())?;
             let mut running = BTreeMap::new();
-            for topic in &answer.topics {
+            for topic in &response.topics {
                 for one in &topic.partitions {
                     let adding = ids(&one.adding_replicas);
                     let removing = ids(&one.removing_replicas);
@@ -89,13 +89,13 @@ impl Client {
     /// [`ReassignmentCheck::Invalid`].
     pub async fn reassign(
         &self,
-        wanted: &BTreeMap<TopicPartition, Vec<NodeId>>,
+        targets: &BTreeMap<TopicPartition, Vec<NodeId>>,
         refuse: ReassignmentCheck,
     ) -> Result<PartitionResults, Error> {
         let same_factor = refuse != ReassignmentCheck::Invalid;
-        let topics = by_topic(wanted.keys()).into_iter().map(|(topic, indexes)| {
+        let topics = by_topic(targets.keys()).into_iter().map(|(topic, indexes)| {
             let partitions = indexes.into_iter().map(|index| {
-                let replicas = wanted.get(&TopicPartition::new(topic, index)).filter(|ids| !ids.is_empty());
+                let replicas = targets.get(&TopicPartition::new(topic, index)).filter(|ids| !ids.is_empty());
                 let replicas = replicas.map(|ids| ids.iter().copied().map(BrokerId).collect());
                 ReassignablePartition::default().with_partition_index(index).with_replicas(replicas)
             });
@@ -115,15 +115,15 @@ impl Client {
             }
             request.with_allow_replication_factor_change(!same_factor).with_topics(topics.clone())
         };
-        self.call("alterPartitionReassignments", Destination::Controller, request, |version, answer| {
+        self.call("alterPartitionReassignments", Destination::Controller, request, |version, response| {
             if is_too_old(version) {
                 let text =
                     "The broker cannot disallow a change of the replication factor. Update the broker.";
                 return Err(Error::from_code(ErrorCode::UNSUPPORTED_VERSION, Some(text)));
             }
-            Error::check(answer.error_code, answer.error_message.as_deref())?;
+            Error::check(response.error_code, response.error_message.as_deref())?;
             let mut outcomes = PartitionResults::new();
-            for topic in &answer.responses {
+            for topic in &response.responses {
                 for one in &topic.partitions {
                     let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
                     match Error::check(one.error_code, one.error_message.as_deref()) {
@@ -137,27 +137,27 @@ impl Client {
         .await
     }
 
-    /// Returns the log directories of a broker, with the `wanted` replicas or with all of them.
+    /// Returns the log directories of a broker, with the `partitions` replicas or with all of them.
     ///
     /// # Errors
     /// The broker does not answer, or its error.
     pub async fn log_dirs(
         &self,
         broker: NodeId,
-        wanted: Option<&[&TopicPartition]>,
+        partitions: Option<&[&TopicPartition]>,
     ) -> Result<Vec<DescribeLogDirsResult>, Error> {
         let request = |_| {
-            let topics = wanted.map(|wanted| {
-                let topics = by_topic(wanted.iter().copied()).into_iter().map(|(topic, indexes)| {
+            let topics = partitions.map(|partitions| {
+                let topics = by_topic(partitions.iter().copied()).into_iter().map(|(topic, indexes)| {
                     DescribableLogDirTopic::default().with_topic(topic_name(topic)).with_partitions(indexes)
                 });
                 topics.collect()
             });
             DescribeLogDirsRequest::default().with_topics(topics)
         };
-        let name = if wanted.is_some() { "describeReplicaLogDirs" } else { "describeLogDirs" };
-        self.call(name, Destination::Node(broker), request, |_, answer| {
-            Error::check(answer.error_code, None).map(|()| answer.results)
+        let name = if partitions.is_some() { "describeReplicaLogDirs" } else { "describeLogDirs" };
+        self.call(name, Destination::Node(broker), request, |_, response| {
+            Error::check(response.error_code, None).map(|()| response.results)
         })
         .await
     }
@@ -171,10 +171,10 @@ impl Client {
     pub async fn move_to_dirs(
         &self,
         broker: NodeId,
-        wanted: &[(&TopicPartition, &str)],
+        moves: &[(&TopicPartition, &str)],
     ) -> Result<PartitionResults, Error> {
         let mut dirs: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
-        for (at, dir) in wanted {
+        for (at, dir) in moves {
             dirs.entry(dir).or_default().push(at);
         }
         let request = |_| {
@@ -186,9 +186,9 @@ impl Client {
             });
             AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect())
         };
-        self.call("alterReplicaLogDirs", Destination::Node(broker), request, |_, answer| {
+        self.call("alterReplicaLogDirs", Destination::Node(broker), request, |_, response| {
             let mut outcomes = PartitionResults::new();
-            for topic in &answer.results {
+            for topic in &response.results {
                 for one in &topic.partitions {
                     let at = TopicPartition::new(topic.topic_name.as_str(), one.partition_index);
                     outcomes.push((at, Error::check(one.error_code, None)));
@@ -218,10 +218,10 @@ impl Client {
             let request = ElectLeadersRequest::default().with_election_type(kind as i8);
             request.with_timeout_ms(ELECT_TIMEOUT).with_topic_partitions(topics)
         };
-        self.call("electLeaders", Destination::Controller, request, |_, answer| {
-            Error::check(answer.error_code, None)?;
+        self.call("electLeaders", Destination::Controller, request, |_, response| {
+            Error::check(response.error_code, None)?;
             let mut outcomes = PartitionResults::new();
-            for topic in &answer.replica_election_results {
+            for topic in &response.replica_election_results {
                 for one in &topic.partition_result {
                     let at = TopicPartition::new(topic.topic.as_str(), one.partition_id);
                     outcomes.push((at, Error::check(one.error_code, one.error_message.as_deref())));

@@ -14,7 +14,7 @@ use ottla_codec::messages::{
 };
 use ottla_types::{CollectTree as _, ErrorCode, TopicPartition};
 
-use super::{by_topic, groups::missing, text, topic_name};
+use super::{by_topic, groups::group_not_found, text, topic_name};
 use crate::{Action, Client, Destination, Error};
 
 /// A share group with its members.
@@ -38,8 +38,8 @@ impl Client {
     /// The group does not exist or has another type, or the cluster's error.
     pub async fn share_group(&self, id: &str) -> Result<ShareGroup, Error> {
         let request = |_| ShareGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
-        self.call("describeShareGroups", Destination::Group(id), request, |_, answer| {
-            let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
+        self.call("describeShareGroups", Destination::Group(id), request, |_, response| {
+            let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
             Error::check(group.error_code, group.error_message.as_deref())?;
             Ok(group)
         })
@@ -64,13 +64,14 @@ impl Client {
         id: &str,
     ) -> Result<BTreeMap<TopicPartition, Option<SharePartitionProgress>>, Error> {
         let request = |_| {
-            let wanted = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(id).into());
-            DescribeShareGroupOffsetsRequest::default().with_groups(vec![wanted.with_topics(None)])
+            let request_group =
+                DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(id).into());
+            DescribeShareGroupOffsetsRequest::default().with_groups(vec![request_group.with_topics(None)])
         };
-        self.call("describeShareGroupOffsets", Destination::Group(id), request, |_, answer| {
-            let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
+        self.call("describeShareGroupOffsets", Destination::Group(id), request, |_, response| {
+            let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
             Error::check(group.error_code, group.error_message.as_deref())?;
-            let mut found = BTreeMap::new();
+            let mut by_partition = BTreeMap::new();
             for topic in &group.topics {
                 for partition in &topic.partitions {
                     let progress = (partition.start_offset >= 0).then(|| SharePartitionProgress {
@@ -79,10 +80,11 @@ impl Client {
                         lag: Some(partition.lag).filter(|lag| *lag >= 0),
                     });
                     let at = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
-                    found.insert(at, (partition.error_code == 0).then(|| progress.unwrap_or_default()));
+                    by_partition
+                        .insert(at, (partition.error_code == 0).then(|| progress.unwrap_or_default()));
                 }
             }
-            Ok(found)
+            Ok(by_partition)
         })
         .await
     }
@@ -99,21 +101,20 @@ impl Client {
         let request = |_| {
             let topics = by_topic(offsets.keys()).into_iter().map(|(topic, partitions)| {
                 let partitions = partitions.into_iter().map(|index| {
-                    let wanted =
-                        AlterShareGroupOffsetsRequestPartition::default().with_partition_index(index);
-                    wanted.with_start_offset(offsets[&TopicPartition::new(topic, index)])
+                    let entry = AlterShareGroupOffsetsRequestPartition::default().with_partition_index(index);
+                    entry.with_start_offset(offsets[&TopicPartition::new(topic, index)])
                 });
-                let wanted = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic));
-                wanted.with_partitions(partitions.collect())
+                let entry = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic));
+                entry.with_partitions(partitions.collect())
             });
             AlterShareGroupOffsetsRequest::default()
                 .with_group_id(text(id).into())
                 .with_topics(topics.collect())
         };
-        self.call("alterShareGroupOffsets", Destination::Group(id), request, |_, answer| {
+        self.call("alterShareGroupOffsets", Destination::Group(id), request, |_, response| {
             let mut codes: BTreeMap<TopicPartition, i16> =
-                offsets.keys().map(|at| (at.clone(), answer.error_code)).collect_tree();
-            let topics = if answer.error_code == 0 { &answer.responses[..] } else { &[] };
+                offsets.keys().map(|at| (at.clone(), response.error_code)).collect_tree();
+            let topics = if response.error_code == 0 { &response.responses[..] } else { &[] };
             for topic in topics {
                 for partition in &topic.partitions {
                     let at = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
@@ -146,9 +147,9 @@ impl Client {
                 .with_group_id(text(id).into())
                 .with_topics(topics.collect())
         };
-        self.call("deleteShareGroupOffsets", Destination::Group(id), request, |_, answer| {
-            Error::check(answer.error_code, answer.error_message.as_deref())?;
-            let failed = answer.responses.iter().filter_map(|topic| {
+        self.call("deleteShareGroupOffsets", Destination::Group(id), request, |_, response| {
+            Error::check(response.error_code, response.error_message.as_deref())?;
+            let failed = response.responses.iter().filter_map(|topic| {
                 let error = Error::check(topic.error_code, topic.error_message.as_deref()).err()?;
                 Some((topic.topic_name.to_string(), error))
             });

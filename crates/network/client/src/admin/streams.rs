@@ -5,7 +5,7 @@ use ottla_codec::messages::{
     streams_group_describe_response::{Member, Subtopology},
 };
 
-use super::{groups::missing, text};
+use super::{groups::group_not_found, text};
 use crate::{Client, Destination, Error};
 
 /// A Streams group.
@@ -41,8 +41,8 @@ impl Client {
     /// The group does not exist, has another type or no topology, or the cluster's error.
     pub async fn streams_group(&self, id: &str) -> Result<StreamsGroup, Error> {
         let request = |_| StreamsGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
-        self.call("describeStreamsGroups", Destination::Group(id), request, |_, answer| {
-            let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
+        self.call("describeStreamsGroups", Destination::Group(id), request, |_, response| {
+            let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
             Error::check(group.error_code, group.error_message.as_deref())?;
             let topology = group.topology.ok_or_else(|| Error::NoTopology { group: id.to_owned() })?;
             Ok(StreamsGroup {

@@ -74,8 +74,8 @@ impl Client {
             let request =
                 |_| MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
             let mut topics: Vec<Topic> = self
-                .call("listTopics", Destination::Any, request, |_, answer| {
-                    Ok::<_, Error>(from_metadata(answer).into_iter().map(|(_, topic)| topic).collect())
+                .call("listTopics", Destination::Any, request, |_, response| {
+                    Ok::<_, Error>(from_metadata(response).into_iter().map(|(_, topic)| topic).collect())
                 })
                 .await?;
             topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
@@ -96,8 +96,8 @@ impl Client {
                 .with_allow_auto_topic_creation(false)
         };
         let checked = |(code, topic)| Error::check(code, None).map(|()| topic);
-        self.call("metadata", Destination::Any, request, |_, answer| {
-            Ok(from_metadata(answer).into_iter().map(checked).collect())
+        self.call("metadata", Destination::Any, request, |_, response| {
+            Ok(from_metadata(response).into_iter().map(checked).collect())
         })
         .await
     }
@@ -127,8 +127,8 @@ impl Client {
             let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(name)));
             MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(true)
         };
-        let (_, answer) = self.once("metadata", Destination::Any, left, request).await?;
-        let code = match from_metadata(answer).pop() {
+        let (_, response) = self.once("metadata", Destination::Any, left, request).await?;
+        let code = match from_metadata(response).pop() {
             Some((0, topic)) => return Ok(topic),
             Some((code, _)) => ErrorCode(code),
             None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -143,8 +143,8 @@ impl Client {
     pub async fn create_topic(&self, topic: CreatableTopic, timeout_ms: i32) -> Result<(), Error> {
         let request =
             |_| CreateTopicsRequest::default().with_topics(vec![topic.clone()]).with_timeout_ms(timeout_ms);
-        self.call("createTopics", Destination::Controller, request, |_, answer| {
-            answer.topics.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+        self.call("createTopics", Destination::Controller, request, |_, response| {
+            response.topics.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
         })
         .await
     }
@@ -160,8 +160,11 @@ impl Client {
     ) -> Result<(), Error> {
         let request =
             |_| CreatePartitionsRequest::default().with_topics(topics.clone()).with_timeout_ms(timeout_ms);
-        self.call("createPartitions", Destination::Controller, request, |_, answer| {
-            answer.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+        self.call("createPartitions", Destination::Controller, request, |_, response| {
+            response
+                .results
+                .iter()
+                .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
         })
         .await
     }
@@ -176,9 +179,9 @@ impl Client {
                 names.iter().map(|name| DeleteTopicState::default().with_name(Some(topic_name(name))));
             DeleteTopicsRequest::default().with_topics(topics.collect()).with_timeout_ms(DELETE_TIMEOUT)
         };
-        self.call("deleteTopics", Destination::Controller, request, |_, answer| {
+        self.call("deleteTopics", Destination::Controller, request, |_, response| {
             let mut failed = Vec::new();
-            for topic in answer.responses {
+            for topic in response.responses {
                 match Error::check(topic.error_code, topic.error_message.as_deref()) {
                     Ok(()) => {}
                     Err(error) if error.is_retriable() => return Err(error),
@@ -199,8 +202,8 @@ impl Client {
             let wanted = MetadataRequestTopic::default().with_topic_id(id.0).with_name(None);
             MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false)
         };
-        let found = self.call("describeTopicsWithIds", Destination::Any, request, |_, answer| {
-            Ok::<_, Error>(from_metadata(answer))
+        let found = self.call("describeTopicsWithIds", Destination::Any, request, |_, response| {
+            Ok::<_, Error>(from_metadata(response))
         });
         match found.await?.pop() {
             Some((0, topic)) if !topic.name.is_empty() => Ok(topic),
@@ -225,19 +228,21 @@ impl Client {
             loop {
                 // Topics before the cursor are complete.
                 let from = cursor.as_ref().map_or("", |cursor| cursor.topic_name.as_str());
-                let wanted: Vec<_> = names.iter().filter(|name| name.as_str() >= from).collect();
+                let remaining: Vec<_> = names.iter().filter(|name| name.as_str() >= from).collect();
                 let request = |_| {
                     let topics =
-                        wanted.iter().map(|name| TopicRequest::default().with_name(topic_name(name)));
+                        remaining.iter().map(|name| TopicRequest::default().with_name(topic_name(name)));
                     DescribeTopicPartitionsRequest::default()
                         .with_topics(topics.collect())
                         .with_response_partition_limit(limit)
                         .with_cursor(cursor.clone())
                 };
-                let (part, next) = self
-                    .call("describeTopicPartitions", Destination::Any, request, |_, answer| described(answer))
+                let (page, next) = self
+                    .call("describeTopicPartitions", Destination::Any, request, |_, response| {
+                        from_describe_response(response)
+                    })
                     .await?;
-                for topic in part {
+                for topic in page {
                     match topics.last_mut().filter(|last| last.name == topic.name) {
                         Some(last) => last.partitions.extend(topic.partitions),
                         None => topics.push(topic),
@@ -253,7 +258,7 @@ impl Client {
 }
 
 /// Returns the topics of a response, each with its error code.
-fn from_metadata(answer: MetadataResponse) -> Vec<(i16, Topic)> {
+fn from_metadata(response: MetadataResponse) -> Vec<(i16, Topic)> {
     let topic = |topic: ottla_codec::messages::metadata_response::MetadataResponseTopic| {
         let mut partitions: Vec<_> = topic
             .partitions
@@ -274,13 +279,15 @@ fn from_metadata(answer: MetadataResponse) -> Vec<(i16, Topic)> {
             Topic { name, id: TopicId(topic.topic_id), internal: topic.is_internal, partitions },
         )
     };
-    answer.topics.into_iter().map(topic).collect()
+    response.topics.into_iter().map(topic).collect()
 }
 
 /// Returns the topics of a response, and the cursor for the next request.
-fn described(answer: DescribeTopicPartitionsResponse) -> Result<(Vec<Topic>, Option<Cursor>), Error> {
+fn from_describe_response(
+    response: DescribeTopicPartitionsResponse,
+) -> Result<(Vec<Topic>, Option<Cursor>), Error> {
     let mut topics = Vec::new();
-    for topic in answer.topics {
+    for topic in response.topics {
         Error::check(topic.error_code, None)?;
         let partitions = topic.partitions.iter().map(|partition| Partition {
             index: partition.partition_index,
@@ -297,7 +304,7 @@ fn described(answer: DescribeTopicPartitionsResponse) -> Result<(Vec<Topic>, Opt
             partitions: partitions.collect(),
         });
     }
-    let next = answer.next_cursor.map(|next| {
+    let next = response.next_cursor.map(|next| {
         Cursor::default().with_topic_name(next.topic_name).with_partition_index(next.partition_index)
     });
     Ok((topics, next))

@@ -75,11 +75,11 @@ impl Client {
     ) -> Result<(), Error> {
         for listing in listed {
             if open.iter().any(|(_, producer)| producer.producer_id == listing.producer_id) {
-                let known: Vec<_> = match self.transaction(&listing.transactional_id).await {
+                let txn_partitions: Vec<_> = match self.transaction(&listing.transactional_id).await {
                     Err(error) if error.code() == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => continue,
                     described => transaction_partitions(&described?.1).collect(),
                 };
-                open.retain(|(at, it)| it.producer_id != listing.producer_id || !known.contains(at));
+                open.retain(|(at, it)| it.producer_id != listing.producer_id || !txn_partitions.contains(at));
             }
         }
         Ok(())
@@ -90,7 +90,7 @@ impl Client {
     /// # Errors
     /// The first error of a broker.
     pub async fn transactions(&self, filter: &TransactionFilter) -> Result<Vec<(NodeId, Listing)>, Error> {
-        let mut found = Vec::new();
+        let mut listings = Vec::new();
         for node in self.cluster().await?.nodes {
             let request = |_| {
                 let producers = filter.producers.iter().map(|id| (*id).into()).collect();
@@ -98,13 +98,14 @@ impl Client {
                 let request = request.with_duration_filter(filter.duration.unwrap_or(-1));
                 request.with_transactional_id_pattern(filter.pattern.as_deref().map(text))
             };
-            let answer = self.call("listTransactions", Destination::Node(node.id), request, |_, answer| {
-                Action::ListTransactions(node.id).check(answer.error_code, &[])?;
-                Ok::<_, Error>(answer.transaction_states)
-            });
-            found.extend(answer.await?.into_iter().map(|listing| (node.id, listing)));
+            let response =
+                self.call("listTransactions", Destination::Node(node.id), request, |_, response| {
+                    Action::ListTransactions(node.id).check(response.error_code, &[])?;
+                    Ok::<_, Error>(response.transaction_states)
+                });
+            listings.extend(response.await?.into_iter().map(|listing| (node.id, listing)));
         }
-        Ok(found)
+        Ok(listings)
     }
 
     /// Returns the state of a transactional id, and the id of its coordinator.
@@ -119,9 +120,9 @@ impl Client {
             let coordinator = self.find_coordinator(TRANSACTIONS, id).await?.id;
             let request =
                 |_| DescribeTransactionsRequest::default().with_transactional_ids(vec![text(id).into()]);
-            let (_, answer) =
+            let (_, response) =
                 self.once("describeTransactions", Destination::Node(coordinator), left, request).await?;
-            let state = answer.transaction_states.into_iter().next();
+            let state = response.transaction_states.into_iter().next();
             let state = state.ok_or_else(|| Error::from_code(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND, None))?;
             Action::DescribeTransaction(id.to_owned()).check(state.error_code, &[])?;
             Ok((coordinator, state))
@@ -143,24 +144,24 @@ impl Client {
                 Some(id) => BTreeMap::from([(id, partitions.to_vec())]),
                 None => self.leaders(partitions).await?,
             };
-            let mut found = Vec::new();
+            let mut producers = Vec::new();
             for (id, partitions) in receivers {
                 let topics = by_topic(&partitions).into_iter().map(|(topic, indexes)| {
                     TopicRequest::default().with_name(topic_name(topic)).with_partition_indexes(indexes)
                 });
                 let topics: Vec<_> = topics.collect();
                 let request = |_| DescribeProducersRequest::default().with_topics(topics.clone());
-                let (_, answer) =
+                let (_, response) =
                     self.once("describeProducers", Destination::Node(id), left, request).await?;
-                for topic in answer.topics {
+                for topic in response.topics {
                     for partition in topic.partitions {
                         let at = TopicPartition::new(topic.name.as_str(), partition.partition_index);
                         producers_error(&at, partition.error_code, broker)?;
-                        found.push((at, partition.active_producers));
+                        producers.push((at, partition.active_producers));
                     }
                 }
             }
-            Ok(found)
+            Ok(producers)
         }))
     }
 
@@ -181,8 +182,9 @@ impl Client {
                     .with_topics(vec![topic.with_partition_indexes(vec![abort.at.partition])]);
                 WriteTxnMarkersRequest::default().with_markers(vec![marker])
             };
-            let (_, answer) = self.once("abortTransaction", Destination::Node(leader), left, request).await?;
-            let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
+            let (_, response) =
+                self.once("abortTransaction", Destination::Node(leader), left, request).await?;
+            let topics = response.markers.iter().flat_map(|marker| &marker.topics);
             let code = topics.flat_map(|topic| &topic.partitions).next().map_or(-1, |one| one.error_code);
             let moved = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION];
             Action::Abort(abort.clone()).check(code, &moved)
@@ -201,9 +203,9 @@ impl Client {
                 let request = InitProducerIdRequest::default().with_transactional_id(Some(text(id).into()));
                 request.with_transaction_timeout_ms(timeout)
             };
-            let (_, answer) =
+            let (_, response) =
                 self.once("fenceProducer", Destination::Node(coordinator), left, request).await?;
-            Action::Fence(id.to_owned()).check(answer.error_code, &[ErrorCode::CONCURRENT_TRANSACTIONS])
+            Action::Fence(id.to_owned()).check(response.error_code, &[ErrorCode::CONCURRENT_TRANSACTIONS])
         }))
     }
 }

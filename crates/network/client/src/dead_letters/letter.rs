@@ -25,22 +25,24 @@ impl<'a> Origin<'a> {
     /// Returns `None` if the record is not a dead letter.
     pub fn of(letter: &RecordView<'a>) -> Option<Self> {
         // The broker appends its headers last. Only those count, not any that the original producer has set.
-        let own = letter.headers.enumerate().filter(|(_, header)| !header.key.starts_with(b"__dlq."));
-        let own = own.last().map_or(0, |(index, _)| index + 1);
+        let original_header_count =
+            letter.headers.enumerate().filter(|(_, header)| !header.key.starts_with(b"__dlq."));
+        let original_header_count = original_header_count.last().map_or(0, |(index, _)| index + 1);
         let mut added = letter.headers;
-        added.by_ref().take(own).for_each(drop);
+        added.by_ref().take(original_header_count).for_each(drop);
         let header = |key: &str| {
             str::from_utf8(added.filter(|header| header.key == key.as_bytes()).last()?.value?).ok()
         };
         // A dead letter contains the key and the value only if its group is configured to copy them.
         let has_content = letter.key.is_some() || letter.value.is_some();
-        let is_whole = has_content && header("__dlq.ottla.omitted").is_none();
+        let is_complete = has_content && header("__dlq.ottla.omitted").is_none();
         Some(Self {
             topic: header("__dlq.errors.topic").filter(|name| name.len() <= MAX_TOPIC)?,
             partition: header("__dlq.errors.partition")?.parse().ok().filter(|index| *index >= 0)?,
             offset: header("__dlq.errors.offset")?.parse().ok().filter(|at| (0..i64::MAX).contains(at))?,
             group: header("__dlq.errors.group").filter(|id| id.len() <= i16::MAX as usize).unwrap_or(""),
-            copy: is_whole.then(|| RecordView { headers: letter.headers.first(own), ..*letter }),
+            copy: is_complete
+                .then(|| RecordView { headers: letter.headers.first(original_header_count), ..*letter }),
         })
     }
 }

@@ -56,8 +56,8 @@ pub(super) struct HandledOffsets(Vec<Range<i64>>);
 
 impl HandledOffsets {
     /// Decodes a committed offset and its metadata, for a partition whose log covers `span`.
-    pub(super) fn decode(offset: i64, note: &str, span: &Range<i64>) -> Self {
-        let later = note.split(',').filter_map(|entry| {
+    pub(super) fn decode(offset: i64, metadata: &str, span: &Range<i64>) -> Self {
+        let later = metadata.split(',').filter_map(|entry| {
             let (start, length) = entry.split_once('+')?;
             let start = offset.checked_add(start.parse().ok()?)?;
             Some(start.max(0)..start.checked_add(length.parse().ok()?)?)
@@ -124,10 +124,10 @@ mod tests {
     fn keeps_the_gaps_when_the_progress_is_stored() {
         let handled = HandledOffsets::decode(-1, "", &(3..30));
         let handled = [10..12, 3..5, 20..21].into_iter().try_fold(handled, |all, one| all.with(one));
-        let (offset, note) = handled.expect("short").encode();
-        assert_eq!((offset, note.as_str()), (5, "5+2,15+1"));
-        assert_eq!(HandledOffsets::decode(offset, &note, &(3..30)).gaps(3..30), [5..10, 12..20, 21..30]);
-        assert_eq!(HandledOffsets::decode(offset, &note, &(11..30)).encode(), (12, "8+1".into()));
+        let (offset, metadata) = handled.expect("short").encode();
+        assert_eq!((offset, metadata.as_str()), (5, "5+2,15+1"));
+        assert_eq!(HandledOffsets::decode(offset, &metadata, &(3..30)).gaps(3..30), [5..10, 12..20, 21..30]);
+        assert_eq!(HandledOffsets::decode(offset, &metadata, &(11..30)).encode(), (12, "8+1".into()));
     }
 
     #[test]

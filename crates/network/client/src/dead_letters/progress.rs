@@ -45,36 +45,43 @@ pub(super) struct Progress<'a> {
 impl<'a> Progress<'a> {
     /// Reads the offsets of the dead letter topic, and which of them were handled for the share group.
     /// Offsets that were truncated since then do not count as handled.
-    pub(super) async fn read(client: &'a Client, queue: &str, topic: &str) -> Result<Self, ResendError> {
+    pub(super) async fn read(
+        client: &'a Client,
+        share_group: &str,
+        topic: &str,
+    ) -> Result<Self, ResendError> {
         let unreadable = |error| cannot(format!("read the topic {topic}"))(error);
         let leaders = read::leaders(client, topic).await.map_err(unreadable)?;
-        let group = format!("{RESEND_PREFIX}{queue}");
+        let group = format!("{RESEND_PREFIX}{share_group}");
         // Read the end offsets after the progress, so that they cover everything that another run has just
         // resent.
         let stored = stored(client, &group).await?;
         let starts = client.offsets_at(leaders.clone(), OffsetSpec::EARLIEST).await;
         let ends = client.offsets_with_epochs(leaders.clone(), OffsetSpec::LATEST).await;
-        let mut parts = BTreeMap::new();
+        let mut partitions = BTreeMap::new();
         for (at, leader) in leaders {
             let span = starts[&at].and_then(|start| Ok((start, ends[&at]?)));
             let (start, (end, epoch)) = span.map_err(|code| unreadable(Error::from_code(code, None)))?;
-            let (offset, note) = stored.get(&at).map_or((0, ""), |(offset, note)| (*offset, note));
-            let known_end = match note.split_once('@').and_then(|(_, known)| known.parse().ok()) {
-                Some(known) if known < epoch => {
-                    end_of(client, &at, leader, known).await.map_err(unreadable)?
-                }
-                _ => None,
-            };
-            let unchanged = start..known_end.unwrap_or(end).max(start).min(end);
-            let handled = HandledOffsets::decode(offset, note.split('@').next().unwrap_or(note), &unchanged);
-            parts.insert(at, PartitionProgress { offsets: start..end, epoch, handled });
+            let (offset, metadata) =
+                stored.get(&at).map_or((0, ""), |(offset, metadata)| (*offset, metadata));
+            let stored_epoch_end =
+                match metadata.split_once('@').and_then(|(_, stored_epoch)| stored_epoch.parse().ok()) {
+                    Some(stored_epoch) if stored_epoch < epoch => {
+                        end_of(client, &at, leader, stored_epoch).await.map_err(unreadable)?
+                    }
+                    _ => None,
+                };
+            let unchanged = start..stored_epoch_end.unwrap_or(end).max(start).min(end);
+            let handled =
+                HandledOffsets::decode(offset, metadata.split('@').next().unwrap_or(metadata), &unchanged);
+            partitions.insert(at, PartitionProgress { offsets: start..end, epoch, handled });
         }
-        Ok(Self { client, group, stored, partitions: parts, lock: None })
+        Ok(Self { client, group, stored, partitions, lock: None })
     }
 
     /// Locks out other runs until [`unlock`](Self::unlock), which must be called even if this fails.
     pub(super) async fn lock(&mut self) -> Result<(), ResendError> {
-        let lock = Lock::take(self.client, &self.group).await.map_err(self.unstored())?;
+        let lock = Lock::take(self.client, &self.group).await.map_err(self.store_error())?;
         self.lock = lock;
         if self.lock.is_none() || stored(self.client, &self.group).await? != self.stored {
             return Err(ResendError::OtherRun);
@@ -116,7 +123,7 @@ impl<'a> Progress<'a> {
             Err(error) if error.code() == ErrorCode::UNKNOWN_MEMBER_ID => self.commit(at, None).await,
             stored => stored,
         };
-        stored.map_err(self.unstored())
+        stored.map_err(self.store_error())
     }
 
     async fn commit(&self, at: &TopicPartition, lock: Option<&Lock>) -> Result<(), Error> {
@@ -135,7 +142,7 @@ impl<'a> Progress<'a> {
         self.client.call_in_version(COMMIT_VERSION, Destination::Group(&self.group), request).await.map(drop)
     }
 
-    fn unstored(&self) -> impl FnOnce(Error) -> ResendError {
+    fn store_error(&self) -> impl FnOnce(Error) -> ResendError {
         cannot(format!("store the progress in group {}", self.group))
     }
 }
@@ -146,7 +153,7 @@ async fn stored(
 ) -> Result<BTreeMap<TopicPartition, (i64, String)>, ResendError> {
     let stored = client.committed_with_metadata(group).await;
     let stored = stored.map_err(cannot(format!("read the offsets of group {group}")))?;
-    Ok(stored.into_iter().map(|(at, (committed, note))| (at, (committed.offset, note))).collect())
+    Ok(stored.into_iter().map(|(at, (committed, metadata))| (at, (committed.offset, metadata))).collect())
 }
 
 /// Returns the end offset of a leader epoch (KIP-320), if it is known. Later records belong to later epochs.
@@ -161,7 +168,7 @@ async fn end_of(
     let request = OffsetForLeaderEpochRequest::default()
         .with_replica_id((-1).into())
         .with_topics(vec![topic.with_partitions(vec![partition])]);
-    let answer = client.call_in_version(4, Destination::Node(leader), request).await?;
-    let mut ends = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|one| one.end_offset);
+    let response = client.call_in_version(4, Destination::Node(leader), request).await?;
+    let mut ends = response.topics.iter().flat_map(|topic| &topic.partitions).map(|one| one.end_offset);
     Ok(ends.find(|end| *end >= 0))
 }

@@ -38,19 +38,19 @@ pub(super) struct ScannedRecord<'a> {
 }
 
 pub(super) struct Reader<'a> {
-    pub access: ReadContext<'a>,
+    pub context: ReadContext<'a>,
     leaders: BTreeMap<TopicPartition, NodeId>,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(access: ReadContext<'a>) -> Self {
-        Self { access, leaders: BTreeMap::new() }
+    pub(super) fn new(context: ReadContext<'a>) -> Self {
+        Self { context, leaders: BTreeMap::new() }
     }
 
     /// Returns `None` if the topic has no such partition.
     pub(super) async fn leader(&mut self, at: &TopicPartition) -> Result<Option<NodeId>, Error> {
         if !self.leaders.contains_key(&TopicPartition::new(at.topic.clone(), 0)) {
-            self.leaders.extend(leaders(self.access.client, &at.topic).await?);
+            self.leaders.extend(leaders(self.context.client, &at.topic).await?);
         }
         Ok(self.leaders.get(at).copied())
     }
@@ -59,22 +59,22 @@ impl<'a> Reader<'a> {
     /// past the accepted records and past offsets that have no record. Returns false if the caller wants to
     /// stop, or if an open transaction blocks the read.
     ///
-    /// `is_committed` selects the isolation level `read_committed`. It is used for the dead letter topic,
+    /// `read_committed` selects the isolation level `read_committed`. It is used for the dead letter topic,
     /// where an offset beyond the end of the partition is an error.
     pub(super) async fn step(
         &mut self,
         at: &TopicPartition,
         offsets: &mut Range<i64>,
-        is_committed: bool,
+        read_committed: bool,
         each: &mut dyn FnMut(ScannedRecord<'_>) -> bool,
     ) -> Result<bool, ResendError> {
-        let ReadContext { client, record_limit, should_stop: stops, .. } = self.access;
+        let ReadContext { client, record_limit, should_stop, .. } = self.context;
         let failed = |error| cannot(format!("read {at}"))(error);
         let offset = offsets.start;
         let fetch =
-            async |_| self.fetch(at, offset, is_committed).await.inspect_err(|_| self.leaders.clear());
-        let mut pass = |found: ScanItem<'_>| match found {
-            _ if stops() => false,
+            async |_| self.fetch(at, offset, read_committed).await.inspect_err(|_| self.leaders.clear());
+        let mut pass = |item: ScanItem<'_>| match item {
+            _ if should_stop() => false,
             ScanItem::Earlier { .. } => true,
             ScanItem::TooLarge { offset, bytes, .. } => each(ScannedRecord { offset, bytes, record: None }),
             ScanItem::Record(one) => each(ScannedRecord {
@@ -85,7 +85,7 @@ impl<'a> Reader<'a> {
         };
         match Box::pin(client.retry(fetch)).await {
             Ok(data) if offset >= data.high_watermark => offsets.start = offsets.end,
-            Ok(data) if is_committed && offset >= data.last_stable_offset => return Ok(false),
+            Ok(data) if read_committed && offset >= data.last_stable_offset => return Ok(false),
             Ok(data) => {
                 let aborted = data.aborted_transactions.unwrap_or_default();
                 scan_records(
@@ -104,14 +104,14 @@ impl<'a> Reader<'a> {
                     client.offsets(std::slice::from_ref(at), OffsetSpec::EARLIEST).await.map_err(failed)?;
                 offsets.start = match starts.into_values().find(|start| *start > offset) {
                     Some(start) => start,
-                    None if is_committed => return Err(failed(error)),
+                    None if read_committed => return Err(failed(error)),
                     None => offsets.end,
                 };
             }
             Err(error) => return Err(failed(error)),
         }
         offsets.start = offsets.start.min(offsets.end);
-        Ok(!stops())
+        Ok(!should_stop())
     }
 
     /// Fetches once from the leader. An empty response is a retriable error if the partition should have
@@ -132,14 +132,14 @@ impl<'a> Reader<'a> {
             read_committed,
         };
         let from = vec![Position::new(at.clone(), offset)];
-        let found = self.access.fetcher.fetch(leader, from, options).await?.pop();
+        let found = self.context.fetcher.fetch(leader, from, options).await?.pop();
         // A throttled response has no partitions.
         let (_, data) = found.ok_or_else(|| temporary(ErrorCode::THROTTLING_QUOTA_EXCEEDED))?;
         Error::check(data.error_code, None).map_err(Error::retriable_if_temporary)?;
         // A new leader's high watermark can be below the end offset that the previous leader reported
         // (KIP-207).
         if offset >= data.high_watermark {
-            let ends = self.access.client.offsets_at(vec![(at.clone(), leader)], OffsetSpec::LATEST).await;
+            let ends = self.context.client.offsets_at(vec![(at.clone(), leader)], OffsetSpec::LATEST).await;
             if read_committed || !ends[at].is_ok_and(|end| end <= offset) {
                 return Err(temporary(ErrorCode::OFFSET_NOT_AVAILABLE));
             }

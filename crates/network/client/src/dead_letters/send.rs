@@ -20,7 +20,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// be a different record, for example in a topic that was recreated.
 const CLOCK_SKEW_MS: i64 = 60_000;
 /// The default maximum record size of a topic, in bytes. A larger record is always compressed.
-const PLAIN_BYTES: usize = 1 << 20;
+const MAX_UNCOMPRESSED_BYTES: usize = 1 << 20;
 const OPTIONS: ProduceOptions = ProduceOptions { acks_all: true, timeout_ms: 10_000, topic_id: None };
 /// Errors that reject a batch because of its content. They guarantee that nothing was written.
 const REFUSALS: [ErrorCode; 3] =
@@ -56,9 +56,9 @@ pub struct ResendOutcome {
     /// Number of records that were written.
     pub sent: usize,
     /// Number of dead letters that cannot be sent.
-    pub left: usize,
+    pub skipped: usize,
     /// The first few of those dead letters for each reason, as `partition:offset`.
-    pub obstacles: BTreeMap<SkipReason, FirstFew>,
+    pub skipped_by_reason: BTreeMap<SkipReason, FirstFew>,
     /// The offsets that the run did not reach, if it ended early. After a run with `include_handled`, they
     /// cannot be derived from the stored progress.
     pub rest: Option<Selection>,
@@ -117,7 +117,11 @@ impl DeadLetters<'_> {
 impl Run<'_, '_> {
     /// Returns the selected offsets that the run has not reached, or `None` if it has finished.
     fn rest(&self) -> Option<Selection> {
-        let open = self.letters.chosen.iter().filter(|(at, offsets)| (at.partition, offsets.end) > self.next);
+        let open = self
+            .letters
+            .selected_ranges
+            .iter()
+            .filter(|(at, offsets)| (at.partition, offsets.end) > self.next);
         let open = open.map(|(at, offsets)| {
             let (partition, start) = self.next.max((at.partition, offsets.start));
             (partition, start..offsets.end)
@@ -129,7 +133,7 @@ impl Run<'_, '_> {
         self.letters.progress.lock().await?;
         // If the progress cannot be stored, fail before any record is resent.
         self.letters.progress.store_all().await?;
-        for (at, mut offsets) in self.letters.chosen.clone() {
+        for (at, mut offsets) in self.letters.selected_ranges.clone() {
             while !offsets.is_empty() {
                 let start = offsets.start;
                 let Some(chunk) = self.read_chunk(&at, &mut offsets).await? else { return Ok(()) };
@@ -153,10 +157,10 @@ impl Run<'_, '_> {
         let DeadLetters { reader, group, targets, trusts_offsets, .. } = &mut self.letters;
         let mut chunk = Vec::new();
         let mut bytes = 0;
-        let mut add = |seen: ScannedRecord<'_>| {
-            let content = match seen.record.as_ref().map(Origin::of) {
+        let mut add = |scanned: ScannedRecord<'_>| {
+            let content = match scanned.record.as_ref().map(Origin::of) {
                 // A large record gets a chunk of its own.
-                _ if bytes > 0 && bytes + seen.bytes > CHUNK_BYTES => return false,
+                _ if bytes > 0 && bytes + scanned.bytes > CHUNK_BYTES => return false,
                 None => Content::Skipped(SkipReason::TooLarge),
                 Some(Some(origin)) if origin.group == group => {
                     let to =
@@ -165,14 +169,14 @@ impl Run<'_, '_> {
                         (None, _) => Content::Skipped(SkipReason::TargetNotAllowed),
                         (Some(to), None) if *trusts_offsets => Content::NeedsFetch(to, origin.offset),
                         (Some(_), None) => Content::Skipped(SkipReason::NoCopy),
-                        (Some(to), Some(copy)) => Content::Ready(to, owned(&copy)),
+                        (Some(to), Some(copy)) => Content::Ready(to, copy_to_batch(&copy)),
                     }
                 }
                 Some(_) => return true,
             };
-            bytes += seen.bytes;
-            let timestamp = seen.record.map_or(0, |record| record.timestamp);
-            chunk.push(Letter { offset: seen.offset, timestamp, content });
+            bytes += scanned.bytes;
+            let timestamp = scanned.record.map_or(0, |record| record.timestamp);
+            chunk.push(Letter { offset: scanned.offset, timestamp, content });
             true
         };
         if !reader.step(at, offsets, true, &mut add).await? || !self.complete(&mut chunk).await? {
@@ -213,35 +217,35 @@ impl Run<'_, '_> {
     ) -> Result<bool, ResendError> {
         let Content::NeedsFetch(at, first) = &letters[0].content else { return Ok(true) };
         let at = at.clone();
-        let mut wanted = BTreeMap::new();
+        let mut index_by_offset = BTreeMap::new();
         for (index, letter) in letters.iter().enumerate() {
             if let Content::NeedsFetch(to, offset) = &letter.content
                 && *to == at
                 && offset >= first
             {
-                wanted.entry(*offset).or_insert(index);
+                index_by_offset.entry(*offset).or_insert(index);
             }
         }
-        let mut offsets = *first..wanted.keys().next_back().unwrap_or(first) + 1;
-        let mut fill = |seen: ScannedRecord<'_>| {
+        let mut offsets = *first..index_by_offset.keys().next_back().unwrap_or(first) + 1;
+        let mut fill = |scanned: ScannedRecord<'_>| {
             let has_room = *bytes < CHUNK_BYTES;
-            if has_room && let Some(index) = wanted.remove(&seen.offset) {
-                *bytes += seen.bytes;
+            if has_room && let Some(index) = index_by_offset.remove(&scanned.offset) {
+                *bytes += scanned.bytes;
                 let latest = letters[index].timestamp.saturating_add(CLOCK_SKEW_MS);
-                letters[index].content = match seen.record {
+                letters[index].content = match scanned.record {
                     Some(record) if record.timestamp > latest => Content::Skipped(SkipReason::Newer),
-                    Some(record) => Content::Ready(at.clone(), owned(&record)),
+                    Some(record) => Content::Ready(at.clone(), copy_to_batch(&record)),
                     None => Content::Skipped(SkipReason::TooLarge),
                 };
             }
             has_room
         };
         // By default, a share group also receives the records of open and aborted transactions.
-        let goes_on = self.letters.reader.step(&at, &mut offsets, false, &mut fill).await?;
-        for (_, index) in wanted.range(..offsets.start) {
+        let should_continue = self.letters.reader.step(&at, &mut offsets, false, &mut fill).await?;
+        for (_, index) in index_by_offset.range(..offsets.start) {
             letters[*index].content = Content::Skipped(SkipReason::Gone);
         }
-        Ok(goes_on)
+        Ok(should_continue)
     }
 
     /// Resends the dead letters in `offsets` and marks them as handled, along with unrelated records between
@@ -255,7 +259,7 @@ impl Run<'_, '_> {
         let same_target = |a: &Letter, b: &Letter| a.target().is_some() && a.target() == b.target();
         let mut batches: Vec<_> = chunk.chunk_by(same_target).rev().collect();
         while let Some(letters) = batches.pop() {
-            if (self.letters.reader.access.should_stop)() {
+            if (self.letters.reader.context.should_stop)() {
                 return Ok(false);
             }
             let end = letters[letters.len() - 1].offset + 1;
@@ -263,11 +267,11 @@ impl Run<'_, '_> {
                 Content::Skipped(why) => self.skip(at, &letters[0], *why),
                 Content::NeedsFetch(..) => unreachable!("a chunk ends before the first missing record"),
                 Content::Ready(to, first) => {
-                    let is_plain = first.bytes.len() <= PLAIN_BYTES;
+                    let fits_uncompressed = first.bytes.len() <= MAX_UNCOMPRESSED_BYTES;
                     let handled = self.letters.progress.with(at, offsets.start..end)?;
                     // The original record may have fit the topic's limit only because it was compressed, so
                     // fall back to compression.
-                    if (is_plain && self.write(to, letters, Codec::None).await?)
+                    if (fits_uncompressed && self.write(to, letters, Codec::None).await?)
                         || (letters.len() == 1 && self.write(to, letters, Codec::Gzip).await?)
                     {
                         self.outcome.sent += letters.len();
@@ -290,8 +294,12 @@ impl Run<'_, '_> {
     }
 
     fn skip(&mut self, at: &TopicPartition, letter: &Letter, why: SkipReason) {
-        self.outcome.left += 1;
-        self.outcome.obstacles.entry(why).or_default().push(format!("{}:{}", at.partition, letter.offset));
+        self.outcome.skipped += 1;
+        self.outcome
+            .skipped_by_reason
+            .entry(why)
+            .or_default()
+            .push(format!("{}:{}", at.partition, letter.offset));
     }
 
     /// Writes one batch. Returns false if the topic rejects its content.
@@ -307,10 +315,10 @@ impl Run<'_, '_> {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let leader = reader.leader(to).await.map_err(failed)?.unwrap_or(-1);
-                new.insert(Producer::new(reader.access.client, to.clone(), leader, OPTIONS))
+                new.insert(Producer::new(reader.context.client, to.clone(), leader, OPTIONS))
             }
         };
-        match producer.send(joined(letters, self.clock.wall().0).compression(codec, None)).await {
+        match producer.send(join_records(letters, self.clock.wall().0).compression(codec, None)).await {
             Ok(()) => Ok(true),
             Err(error) if REFUSALS.contains(&error.code()) => Ok(false),
             Err(error) => Err(failed(error)),
@@ -320,14 +328,14 @@ impl Run<'_, '_> {
 
 /// Copies a record into its own batch. A decoded copy could be far larger, for example with millions of empty
 /// headers.
-fn owned(record: &RecordView<'_>) -> Batch {
+fn copy_to_batch(record: &RecordView<'_>) -> Batch {
     let mut batch = BatchBuilder::with_capacity(record.offset, record.size() + 32);
     batch.append_copy(record);
     Batch::parse(&batch.build(), 0).expect("a new batch is valid")
 }
 
 /// Combines the records into one batch. They get a new timestamp, so that their retention period restarts.
-fn joined(letters: &[Letter], timestamp: i64) -> BatchBuilder {
+fn join_records(letters: &[Letter], timestamp: i64) -> BatchBuilder {
     let mut all = BatchBuilder::new(0);
     for (offset, letter) in (0..).zip(letters) {
         if let Content::Ready(_, batch) = &letter.content {

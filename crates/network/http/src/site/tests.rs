@@ -29,7 +29,7 @@ pub(crate) fn broker(clients: &str, inner: &str, more: &str) -> BrokerConfig {
 
 fn entrances(config: &BrokerConfig, named: Option<&str>) -> Result<Vec<AuthMethod>, String> {
     let login_listener = named.map(str::to_owned);
-    Site { name: "web", has_tls: true, login_listener, ..Site::default() }.entrances(config, &Image::new())
+    Site { name: "web", has_tls: true, login_listener, ..Site::default() }.auth_methods(config, &Image::new())
 }
 
 fn password(listener: &str, needs_certificate: bool) -> Result<Vec<AuthMethod>, String> {
@@ -74,7 +74,7 @@ fn refuses_certificates_when_the_site_trusts_others() {
         assert!(entrances(&with(key), None).expect_err(key).contains("has other TLS settings"));
     }
     let plain = Site { name: "web", ..Site::default() };
-    let why = plain.entrances(&broker("SSL", "SSL", CERTIFICATES), &Image::new()).expect_err("closed");
+    let why = plain.auth_methods(&broker("SSL", "SSL", CERTIFICATES), &Image::new()).expect_err("closed");
     assert!(why.contains("Set ottla.web.ssl.enable=true"), "{why}");
 }
 

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::{PeerError, connection::PeerConnection, target::Target};
 
 /// Maximum number of characters of a peer's error message in the log.
-const SHOWN: usize = 200;
+const MAX_ERROR_CHARS: usize = 200;
 
 /// Provides credentials that external systems issue. The real implementation is in `ottla-sasl-providers`.
 pub trait Credentials: Send + Sync {
@@ -64,18 +64,18 @@ impl SaslAuthenticator {
     /// Authenticates a new connection. Returns its lifetime, if the peer limits it (KIP-368).
     pub(super) async fn authenticate(
         &self,
-        link: &PeerConnection,
+        connection: &PeerConnection,
         target: &Target,
         client_id: &str,
     ) -> Result<Option<Duration>, PeerError> {
         let settings = self.settings.load_full();
         let mechanism = settings.mechanism().name();
         // With version 0 of the handshake, SASL tokens would be sent without a request header.
-        let version = version_of::<SaslHandshakeRequest>(link, 1..=1)?;
+        let version = version_of::<SaslHandshakeRequest>(connection, 1..=1)?;
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
-        let answer = link.ask(version, client_id, &handshake).await?;
-        if answer.error_code != 0 {
-            let enabled: Vec<&str> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
+        let response = connection.request(version, client_id, &handshake).await?;
+        if response.error_code != 0 {
+            let enabled: Vec<&str> = response.mechanisms.iter().map(|name| name.as_str()).collect();
             return Err(PeerError::AuthenticationFailed(match enabled.join(", ").as_str() {
                 "" => format!(
                     "the listener has no SASL, so it refuses {mechanism}. Use the security protocol PLAINTEXT or \
@@ -84,25 +84,26 @@ impl SaslAuthenticator {
                 enabled => format!("the listener supports {enabled}, and not {mechanism}"),
             }));
         }
-        let version = version_of::<SaslAuthenticateRequest>(link, 0..=2)?;
+        let version = version_of::<SaslAuthenticateRequest>(connection, 0..=2)?;
         let wait = target.credential_waits.clone();
         let (mut client, mut token) =
             self.begin(&settings, &target.address.0).await.map_err(PeerError::AuthenticationFailed)?;
         drop(wait);
         loop {
             let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
-            let answer = link.ask(version, client_id, &request).await?;
-            if answer.error_code != 0 {
-                let message = answer.error_message.unwrap_or_default().chars().take(SHOWN).collect();
+            let response = connection.request(version, client_id, &request).await?;
+            if response.error_code != 0 {
+                let message =
+                    response.error_message.unwrap_or_default().chars().take(MAX_ERROR_CHARS).collect();
                 return Err(PeerError::AuthenticationFailed(message));
             }
-            let answered = blocking(move || client.answer(&answer.auth_bytes).map(|next| (client, next)));
-            let (same, next) = answered.await.flatten().map_err(PeerError::AuthenticationFailed)?;
+            let step = blocking(move || client.answer(&response.auth_bytes).map(|next| (client, next)));
+            let (same, next) = step.await.flatten().map_err(PeerError::AuthenticationFailed)?;
             client = same;
             match next {
                 Some(next) => token = next,
                 None => {
-                    let lifetime = u64::try_from(answer.session_lifetime_ms).ok().filter(|ms| *ms > 0);
+                    let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
                     return Ok(lifetime.map(Duration::from_millis));
                 }
             }
@@ -141,6 +142,6 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     tokio::task::spawn_blocking(work).await.map_err(|_| "this node is stopping".to_owned())
 }
 
-fn version_of<R: Request>(link: &PeerConnection, ours: RangeInclusive<i16>) -> Result<i16, PeerError> {
-    link.common_version(R::KEY, ours)
+fn version_of<R: Request>(connection: &PeerConnection, ours: RangeInclusive<i16>) -> Result<i16, PeerError> {
+    connection.common_version(R::KEY, ours)
 }

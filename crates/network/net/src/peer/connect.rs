@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{Inner, Peer, PeerError, connection::PeerConnection, dns_warning, setup::Setup};
+use super::{Peer, PeerError, PeerShared, connection::PeerConnection, dns_warning, setup::Setup};
 
 /// Default maximum of the setup timeout, which grows after each failure. Same as in Kafka.
 const SETUP_TIMEOUT_MAX: Duration = Duration::from_secs(30);
@@ -31,11 +31,11 @@ pub(super) struct Attempts {
 
 impl Peer {
     /// Returns an open connection, or the error of the next attempt to connect.
-    pub(super) async fn link(&self) -> Result<Arc<PeerConnection>, PeerError> {
+    pub(super) async fn connection(&self) -> Result<Arc<PeerConnection>, PeerError> {
         let mut attempts = self.0.attempts.clone().lock_owned().await;
         // Another caller may have connected meanwhile.
-        if let Some(link) = self.open_link() {
-            return Ok(link);
+        if let Some(connection) = self.open_connection() {
+            return Ok(connection);
         }
         if let Some(until) = attempts.not_before {
             sleep_until(until).await;
@@ -43,34 +43,34 @@ impl Peer {
         let (reply, result) = oneshot::channel();
         let inner = self.0.clone();
         spawn_job(async move {
-            let made = inner.connect(&mut attempts).await;
+            let connected = inner.connect(&mut attempts).await;
             // The caller gets the lock back, so that the waiting requests keep their order.
-            drop(reply.send((made, attempts)));
+            drop(reply.send((connected, attempts)));
         });
-        result.await.map_or(Err(PeerError::Disconnected), |(made, _)| made)
+        result.await.map_or(Err(PeerError::Disconnected), |(connected, _)| connected)
     }
 }
 
-impl Inner {
+impl PeerShared {
     /// Makes one attempt to connect, whose timeout doubles with each previous failure. On success, the new
     /// connection replaces the current one.
     async fn connect(&self, attempts: &mut Attempts) -> Result<Arc<PeerConnection>, PeerError> {
         let Self { target, options, pool, .. } = self;
-        let most = options.setup_timeout_max.unwrap_or(SETUP_TIMEOUT_MAX.max(options.setup_timeout));
-        let limit = options.setup_timeout.saturating_mul(1 << attempts.failed.min(16)).min(most);
-        let made = Setup::new(target, options, pool.clone(), limit).for_requests().await;
-        let link = Arc::new(made.inspect_err(|error| self.back_off(attempts, error))?);
+        let max_timeout = options.setup_timeout_max.unwrap_or(SETUP_TIMEOUT_MAX.max(options.setup_timeout));
+        let limit = options.setup_timeout.saturating_mul(1 << attempts.failed.min(16)).min(max_timeout);
+        let connected = Setup::new(target, options, pool.clone(), limit).for_requests().await;
+        let connection = Arc::new(connected.inspect_err(|error| self.back_off(attempts, error))?);
         *attempts = Attempts::default();
-        options.security.succeeded();
-        target.succeeded();
+        options.security.reset_warnings();
+        target.record_response();
         // An overridden address was reached without DNS, so there is no lookup to watch.
         if options.address_override.is_none() {
             dns_warning::check(&options.network, target);
         }
-        if let Some(before) = self.link.lock().replace(link.clone()) {
-            link.replaces(before);
+        if let Some(before) = self.connection.lock().replace(connection.clone()) {
+            connection.keep_previous_open(before);
         }
-        Ok(link)
+        Ok(connection)
     }
 
     /// Records a failed attempt, and sets the earliest time of the next one.
@@ -80,7 +80,7 @@ impl Inner {
             let (host, port) = &target.address;
             options.security.log(format!("Connection to {host}:{port} failed authentication due to: {why}"));
         }
-        target.failed(options);
+        target.record_failure(options);
         // Each `RandomState` has new random keys.
         let random = RandomState::new().hash_one(());
         let wait_ms = options.backoff.jittered_ms(attempts.failed, JITTER_PERCENT, random);

@@ -56,13 +56,13 @@ pub(super) struct EncodedRequest {
     frame: Bytes,
     correlation_id: i32,
     /// True if the header of the response has tagged fields (KIP-482).
-    answer_has_tags: bool,
+    response_has_tags: bool,
 }
 
 /// A request that waits to be written.
 struct Outgoing {
     frame: Bytes,
-    waiting: PendingRequest,
+    pending: PendingRequest,
 }
 
 /// A caller that waits for a response.
@@ -86,7 +86,7 @@ pub(super) struct PeerConnection {
     /// True if the peer is known to have verified that it is the intended node.
     pub(super) is_verified: bool,
     /// Tracks refusals, which are errors such as `NOT_CONTROLLER` that a wrong node would respond with.
-    refusals: Mutex<WrongNodeDetector>,
+    wrong_node_detector: Mutex<WrongNodeDetector>,
     /// True if new requests need another connection, because this one may have reached the wrong node.
     is_suspect: AtomicBool,
     outgoing: mpsc::Sender<Outgoing>,
@@ -97,7 +97,7 @@ pub(super) struct PeerConnection {
     /// is logged only once.
     name: Mutex<Option<String>>,
     /// Time from which new requests need another connection, because the peer limits its lifetime.
-    renew: Option<Instant>,
+    renew_at: Option<Instant>,
     closed: watch::Sender<bool>,
     metrics: Arc<ChannelCounts>,
     /// The previous connection, which stays open until the first response arrives on this one. Until the peer
@@ -123,20 +123,20 @@ impl PeerConnection {
         let memory = options.response_memory.clone();
         let check = options.response_check.clone();
         let reader =
-            Reader { read, check, max: options.max_response_bytes, memory, pool, meter: meter.clone() };
+            Reader { read, check, max_bytes: options.max_response_bytes, memory, pool, meter: meter.clone() };
         Task::start("peer-connection", run(target.to_string(), reader, write, queue, closing)).detach();
         Self {
             socket,
             meter,
             epoch: options.network.epoch_of(target.id),
             is_verified: false,
-            refusals: Mutex::default(),
+            wrong_node_detector: Mutex::default(),
             is_suspect: AtomicBool::new(false),
             outgoing,
             correlation_ids: AtomicI32::new(0),
             versions: HashMap::new(),
             name: Mutex::new(Some(target.to_string())),
-            renew: None,
+            renew_at: None,
             closed,
             metrics: options.metrics.clone(),
             previous: Mutex::default(),
@@ -150,11 +150,11 @@ impl PeerConnection {
         options: &PeerOptions,
     ) -> Result<(), PeerError> {
         let expected = options.network.cluster_id.as_deref().zip(target.id.map(PeerId::node));
-        let answer = negotiate(self, &options.client_id, expected).await;
-        if let Err(PeerError::WrongNode(socket)) = answer {
+        let response = negotiate(self, &options.client_id, expected).await;
+        if let Err(PeerError::WrongNode(socket)) = response {
             *target.suspect.lock() = Some(socket);
         }
-        let apis = answer?.api_keys;
+        let apis = response?.api_keys;
         self.versions = apis.iter().map(|one| (one.api_key, (one.min_version, one.max_version))).collect();
         // KIP-1242 covers only brokers, and before SASL authentication a different part of Kafka answers
         // ApiVersions.
@@ -173,11 +173,11 @@ impl PeerConnection {
     ) -> Result<(), PeerError> {
         if let Some(auth) = &options.security.auth {
             let lifetime = auth.authenticate(self, target, &options.client_id).await?;
-            self.renew = lifetime.map(|lifetime| Instant::now() + lifetime.mul_f64(RENEWAL));
+            self.renew_at = lifetime.map(|lifetime| Instant::now() + lifetime.mul_f64(RENEWAL));
         }
         let Some(user) = &options.user else { return Ok(()) };
         let version = self.common_version(OttlaActAsRequest::KEY, 0..=0)?;
-        if self.ask(version, &options.client_id, &**user).await?.error_code != 0 {
+        if self.request(version, &options.client_id, &**user).await?.error_code != 0 {
             let why = "this node may not act for users. It needs ClusterAction and Alter on the cluster, \
                        and current metadata";
             return Err(PeerError::AuthenticationFailed(why.into()));
@@ -187,15 +187,15 @@ impl PeerConnection {
 
     /// True if the connection accepts new requests.
     pub(super) fn is_open(&self) -> bool {
-        let is_valid = self.renew.is_none_or(|renew| Instant::now() < renew);
+        let is_valid = self.renew_at.is_none_or(|renew| Instant::now() < renew);
         let is_suspect = self.is_suspect.load(Ordering::Relaxed);
         is_valid && !is_suspect && !*self.closed.borrow() && !self.outgoing.is_closed()
     }
 
     /// Marks the latest response as one that a wrong node would send. Returns true if such responses have
     /// persisted, in which case the connection accepts no new requests.
-    pub(super) fn refused(&self) -> bool {
-        let is_persistent = self.refusals.lock().refused(Instant::now());
+    pub(super) fn record_refusal(&self) -> bool {
+        let is_persistent = self.wrong_node_detector.lock().record_refusal(Instant::now());
         self.is_suspect.fetch_or(is_persistent, Ordering::Relaxed);
         is_persistent
     }
@@ -206,7 +206,7 @@ impl PeerConnection {
     }
 
     /// Keeps the previous connection open until the first response arrives on this one.
-    pub(super) fn replaces(&self, before: Arc<Self>) {
+    pub(super) fn keep_previous_open(&self, before: Arc<Self>) {
         before.previous.lock().take();
         *self.previous.lock() = Some(before);
     }
@@ -219,7 +219,7 @@ impl PeerConnection {
     /// Returns the time from which new requests need another connection. `None` if the peer does not limit
     /// the connection's lifetime.
     pub(super) fn renewal(&self) -> Option<Instant> {
-        self.renew
+        self.renew_at
     }
 
     /// Sends a request that every peer answers, and waits for the response.
@@ -245,7 +245,7 @@ impl PeerConnection {
     }
 
     /// Sends a request in a version and waits for its response.
-    pub(super) async fn ask<R: Request>(
+    pub(super) async fn request<R: Request>(
         &self,
         version: i16,
         client_id: &str,
@@ -264,31 +264,31 @@ impl PeerConnection {
     ) -> Result<EncodedRequest, PeerError> {
         let correlation_id = self.correlation_ids.fetch_add(1, Ordering::Relaxed);
         let frame = encode_request(version, correlation_id, Some(client_id), request)?;
-        let answer_has_tags = R::Response::header_version(version) >= 1;
-        Ok(EncodedRequest { key: R::KEY, frame, correlation_id, answer_has_tags })
+        let response_has_tags = R::Response::header_version(version) >= 1;
+        Ok(EncodedRequest { key: R::KEY, frame, correlation_id, response_has_tags })
     }
 
     /// Decodes the body of a response. Closes the connection if the body is malformed.
     pub(super) fn decode<R: Request>(&self, version: i16, mut body: Bytes) -> Result<R::Response, PeerError> {
-        self.refusals.lock().answered();
-        let answer = ottla_codec::decode_response(R::KEY, version, &mut body);
-        Ok(answer.inspect_err(|_| self.close())?)
+        self.wrong_node_detector.lock().record_response();
+        let response = ottla_codec::decode_response(R::KEY, version, &mut body);
+        Ok(response.inspect_err(|_| self.close())?)
     }
 
     /// Sends a request and returns the body of its response.
     pub(super) async fn exchange(&self, request: EncodedRequest) -> Result<Bytes, PeerError> {
-        let EncodedRequest { key, frame, correlation_id, answer_has_tags } = request;
-        let (reply, answer) = oneshot::channel();
+        let EncodedRequest { key, frame, correlation_id, response_has_tags } = request;
+        let (reply, response) = oneshot::channel();
         self.metrics.requests.add(1);
         self.metrics.bytes_out.add(frame.len() as u64);
-        let outgoing = Outgoing { frame, waiting: PendingRequest { key, correlation_id, reply } };
+        let outgoing = Outgoing { frame, pending: PendingRequest { key, correlation_id, reply } };
         self.outgoing.send(outgoing).await.map_err(|_| PeerError::Disconnected)?;
         // The sender is dropped when the connection's task ends.
-        let mut frame = answer.await.unwrap_or(Err(PeerError::Disconnected))?;
+        let mut frame = response.await.unwrap_or(Err(PeerError::Disconnected))?;
         self.previous.lock().take();
         self.metrics.responses.add(1);
         self.metrics.bytes_in.add(frame.len() as u64);
-        if answer_has_tags {
+        if response_has_tags {
             let tags = tag_section_len(&frame, &Limits::KAFKA).inspect_err(|_| self.close());
             frame.advance(tags.map_err(DecodeError::from)?);
         }
@@ -306,10 +306,10 @@ async fn run(
     mut closing: watch::Receiver<bool>,
 ) {
     let in_flight = InFlight::default();
-    let room = tokio::sync::Notify::new();
+    let slot_freed = tokio::sync::Notify::new();
     let why = tokio::select! {
-        why = reader.read_all(&in_flight, &room) => why,
-        why = write_all(write, queue, &in_flight, &room) => why,
+        why = reader.read_all(&in_flight, &slot_freed) => why,
+        why = write_all(write, queue, &in_flight, &slot_freed) => why,
         // An error here means that the `PeerConnection` itself was dropped.
         _ = closing.wait_for(|closed| *closed) => return,
     };
@@ -320,22 +320,22 @@ async fn run(
 }
 
 /// Writes the queued requests. While [`IN_FLIGHT`] of them are unanswered, it waits for the reader to notify
-/// `room`.
+/// `slot_freed`.
 async fn write_all(
     mut write: WriteHalf<Stream>,
     mut queue: mpsc::Receiver<Outgoing>,
     in_flight: &InFlight,
-    room: &tokio::sync::Notify,
+    slot_freed: &tokio::sync::Notify,
 ) -> std::io::Result<()> {
-    while let Some(Outgoing { frame, waiting }) = queue.recv().await {
+    while let Some(Outgoing { frame, pending }) = queue.recv().await {
         // The caller no longer waits, so the request need not be sent.
-        if waiting.reply.is_closed() {
+        if pending.reply.is_closed() {
             continue;
         }
         while in_flight.0.lock().len() >= IN_FLIGHT {
-            room.notified().await;
+            slot_freed.notified().await;
         }
-        in_flight.0.lock().push_back(waiting);
+        in_flight.0.lock().push_back(pending);
         write.write_all(&frame).await?;
         write.flush().await?;
     }
@@ -345,7 +345,7 @@ async fn write_all(
 /// A frame with its share of [`PeerOptions::response_memory`].
 struct BudgetedFrame {
     frame: Bytes,
-    _share: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl AsRef<[u8]> for BudgetedFrame {
@@ -357,7 +357,7 @@ impl AsRef<[u8]> for BudgetedFrame {
 /// The reading half of a connection.
 struct Reader {
     read: BufReader<ReadHalf<Stream>>,
-    max: usize,
+    max_bytes: usize,
     memory: Option<Arc<Semaphore>>,
     check: Option<Arc<dyn ResponseCheck>>,
     pool: Arc<BufferPool>,
@@ -367,10 +367,14 @@ struct Reader {
 impl Reader {
     /// Hands each response to the oldest pending request, until the connection ends or the peer violates the
     /// protocol.
-    async fn read_all(mut self, in_flight: &InFlight, room: &tokio::sync::Notify) -> std::io::Result<()> {
+    async fn read_all(
+        mut self,
+        in_flight: &InFlight,
+        slot_freed: &tokio::sync::Notify,
+    ) -> std::io::Result<()> {
         loop {
             let announced = self.read.read_i32().await.inspect_err(|error| self.meter.record_end(error))?;
-            let max = if self.memory.is_some() { usize::MAX } else { self.max };
+            let max = if self.memory.is_some() { usize::MAX } else { self.max_bytes };
             let length = usize::try_from(announced).ok().filter(|length| (4..=max).contains(length));
             let front = |in_flight: &InFlight| in_flight.0.lock().pop_front();
             let Some(length) = length else {
@@ -378,15 +382,15 @@ impl Reader {
                 return reject(front(in_flight), text);
             };
             let is_admitted = self.check.as_ref().is_none_or(|check| {
-                in_flight.0.lock().front().is_some_and(|waiting| check.admits(waiting.key, length))
+                in_flight.0.lock().front().is_some_and(|pending| check.admits(pending.key, length))
             });
-            let (correlation_id, answer) = self.answer(length, is_admitted).await?;
-            let waiting = front(in_flight);
-            room.notify_one();
-            match waiting {
-                Some(waiting) if waiting.correlation_id == correlation_id => {
+            let (correlation_id, response) = self.read_response(length, is_admitted).await?;
+            let pending = front(in_flight);
+            slot_freed.notify_one();
+            match pending {
+                Some(pending) if pending.correlation_id == correlation_id => {
                     // The caller may have stopped waiting.
-                    let _ = waiting.reply.send(answer);
+                    let _ = pending.reply.send(response);
                 }
                 other => return reject(other, "it answers another request"),
             }
@@ -395,8 +399,12 @@ impl Reader {
 
     /// Reads a response and returns it with its correlation id. A response that is too long or not admitted
     /// is skipped, and becomes a [`PeerError::TooLong`] that contains its first bytes.
-    async fn answer(&mut self, length: usize, is_admitted: bool) -> std::io::Result<(i32, ResponseResult)> {
-        if length > self.max || !is_admitted {
+    async fn read_response(
+        &mut self,
+        length: usize,
+        is_admitted: bool,
+    ) -> std::io::Result<(i32, ResponseResult)> {
+        if length > self.max_bytes || !is_admitted {
             let mut frame = (&mut self.read).take(length as u64);
             let correlation_id = frame.read_i32().await?;
             let mut head = vec![0; READ.min(length - 4)];
@@ -406,17 +414,17 @@ impl Reader {
         }
         let mut frame = match self.memory.clone() {
             Some(memory) => {
-                let share = memory.acquire_many_owned(length as u32).await.map_err(std::io::Error::other)?;
-                Bytes::from_owner(BudgetedFrame { frame: self.frame(length).await?, _share: share })
+                let permit = memory.acquire_many_owned(length as u32).await.map_err(std::io::Error::other)?;
+                Bytes::from_owner(BudgetedFrame { frame: self.read_frame(length).await?, _permit: permit })
             }
-            None => self.frame(length).await?,
+            None => self.read_frame(length).await?,
         };
         Ok((frame.get_i32(), Ok(frame)))
     }
 
     /// Reads a frame. The length is within bounds. The kernel provides the buffer's pages only as bytes
     /// arrive.
-    async fn frame(&mut self, length: usize) -> std::io::Result<Bytes> {
+    async fn read_frame(&mut self, length: usize) -> std::io::Result<Bytes> {
         if length < POOLED_MIN {
             let mut frame = vec![0; length];
             self.read.read_exact(&mut frame).await?;
@@ -429,9 +437,9 @@ impl Reader {
 }
 
 /// Fails the pending request because of a malformed response, and returns the error that ends the connection.
-fn reject(waiting: Option<PendingRequest>, why: &'static str) -> std::io::Result<()> {
-    if let Some(waiting) = waiting {
-        let _ = waiting.reply.send(Err(DecodeError::Head(why).into()));
+fn reject(pending: Option<PendingRequest>, why: &'static str) -> std::io::Result<()> {
+    if let Some(pending) = pending {
+        let _ = pending.reply.send(Err(DecodeError::Head(why).into()));
     }
     Err(std::io::Error::new(std::io::ErrorKind::InvalidData, why))
 }

@@ -9,7 +9,7 @@ use super::{PeerError, PeerId, PeerOptions, connection::PeerConnection, setup::S
 use crate::BufferPool;
 
 /// Longest response to a probe that is read, in bytes. Kafka 4.4 answers with less than 1 KiB.
-const MAX_ANSWER: usize = 64 << 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// Connects to an address to find out whether a process is listening there. Sends nothing except the TLS
 /// handshake. `within` limits the DNS lookup, and the attempt at each IP address. Without an `id`, a failure
@@ -26,25 +26,30 @@ pub async fn contact(
     options: &PeerOptions,
 ) -> io::Result<LivenessConnection> {
     let is_optional = options.is_optional || id.is_none();
-    let options =
-        PeerOptions { max_response_bytes: MAX_ANSWER, setup_timeout: within, is_optional, ..options.clone() };
+    let options = PeerOptions {
+        max_response_bytes: MAX_RESPONSE_BYTES,
+        setup_timeout: within,
+        is_optional,
+        ..options.clone()
+    };
     let target = match id {
         Some(_) => options.network.target(id, host, port),
         None => Target::new(None, (host.into(), port)),
     };
-    let made = Setup::new(&target, &options, BufferPool::new(0), within).bare().await;
-    let link = made.inspect_err(|_| target.failed(&options)).map_err(|error| match error {
-        PeerError::Connect(error) => error,
-        other => io::Error::other(other.to_string()),
-    })?;
+    let connected = Setup::new(&target, &options, BufferPool::new(0), within).bare().await;
+    let connection =
+        connected.inspect_err(|_| target.record_failure(&options)).map_err(|error| match error {
+            PeerError::Connect(error) => error,
+            other => io::Error::other(other.to_string()),
+        })?;
     let checks_identity = id.is_some() && options.network.cluster_id.is_some();
     let needs_greeting = checks_identity || options.security.auth.is_some();
-    Ok(LivenessConnection { link, target, options, needs_greeting })
+    Ok(LivenessConnection { connection, target, options, needs_greeting })
 }
 
 /// An idle connection. It lasts as long as the other node's process.
 pub struct LivenessConnection {
-    link: PeerConnection,
+    connection: PeerConnection,
     target: Arc<Target>,
     options: PeerOptions,
     /// True until the peer's identity is checked and this node has authenticated. Kafka answers only one
@@ -55,24 +60,24 @@ pub struct LivenessConnection {
 impl LivenessConnection {
     /// Returns the address that was reached.
     pub fn socket(&self) -> SocketAddr {
-        self.link.socket
+        self.connection.socket
     }
 
     /// Completes when the other node closes the connection, or sends unsolicited data.
     pub async fn lost(&self) {
-        self.link.lost().await;
+        self.connection.lost().await;
     }
 
     /// True if the other machine has closed the connection in an orderly way. A firewall would reset it
     /// instead.
     pub fn was_closed_by_peer(&self) -> bool {
-        self.link.meter.was_closed_gracefully()
+        self.connection.meter.was_closed_gracefully()
     }
 
     /// Completes when the connection should be replaced, because the other node limits its lifetime
     /// (KIP-368).
     pub async fn expired(&self) {
-        match self.link.renewal() {
+        match self.connection.renewal() {
             Some(at) => sleep_until(at).await,
             None => std::future::pending().await,
         }
@@ -87,17 +92,17 @@ impl LivenessConnection {
     /// [`PeerError`] if there is no response. [`PeerError::AuthenticationFailed`] means that the other node
     /// is alive, but rejects this node's credentials.
     pub async fn probe(&mut self) -> Result<(), PeerError> {
-        self.ask().boxed().await.inspect_err(|_| self.target.failed(&self.options))?;
-        self.target.succeeded();
+        self.send_probe().boxed().await.inspect_err(|_| self.target.record_failure(&self.options))?;
+        self.target.record_response();
         Ok(())
     }
 
-    async fn ask(&mut self) -> Result<(), PeerError> {
+    async fn send_probe(&mut self) -> Result<(), PeerError> {
         if !self.needs_greeting {
-            return self.link.probe(&self.options.client_id).await;
+            return self.connection.probe(&self.options.client_id).await;
         }
-        self.link.negotiate_versions(&self.target, &self.options).await?;
-        self.link.authenticate(&self.target, &self.options).await?;
+        self.connection.negotiate_versions(&self.target, &self.options).await?;
+        self.connection.authenticate(&self.target, &self.options).await?;
         self.needs_greeting = false;
         Ok(())
     }

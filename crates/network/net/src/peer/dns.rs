@@ -73,7 +73,7 @@ impl DnsEntry {
 pub(super) struct DnsCache {
     resolver: Resolver,
     threads: Arc<Semaphore>,
-    known: Mutex<HashMap<Arc<str>, watch::Sender<DnsEntry>>>,
+    entries: Mutex<HashMap<Arc<str>, watch::Sender<DnsEntry>>>,
 }
 
 impl Default for DnsCache {
@@ -84,7 +84,7 @@ impl Default for DnsCache {
 
 impl DnsCache {
     pub(super) fn new(resolver: Resolver) -> Self {
-        Self { resolver, threads: Arc::new(Semaphore::new(MAX_THREADS)), known: Mutex::default() }
+        Self { resolver, threads: Arc::new(Semaphore::new(MAX_THREADS)), entries: Mutex::default() }
     }
 
     /// Waits until a name has addresses, for `limit` at most. The receiver also gets later results.
@@ -98,12 +98,12 @@ impl DnsCache {
     ) -> io::Result<watch::Receiver<DnsEntry>> {
         let mut results = self.refresh(host);
         let wait = match &*results.borrow() {
-            found if found.addresses.is_empty() => Some(limit),
-            found if found.ended.is_some_and(|ended| ended.elapsed() > FRESH) => Some(QUICK_LOOKUP),
+            entry if entry.addresses.is_empty() => Some(limit),
+            entry if entry.ended.is_some_and(|ended| ended.elapsed() > FRESH) => Some(QUICK_LOOKUP),
             _ => None,
         };
         if let Some(wait) = wait {
-            drop(timeout(wait, results.wait_for(|found| !found.is_running)).await);
+            drop(timeout(wait, results.wait_for(|entry| !entry.is_running)).await);
         }
         if !results.borrow().addresses.is_empty() {
             return Ok(results);
@@ -114,20 +114,20 @@ impl DnsCache {
 
     /// Waits for a current lookup, and returns its error.
     pub(super) async fn error(&self, host: &Arc<str>) -> Option<String> {
-        self.refresh(host).wait_for(|found| !found.is_running).await.ok()?.error.clone()
+        self.refresh(host).wait_for(|entry| !entry.is_running).await.ok()?.error.clone()
     }
 
     /// Starts a lookup, unless one is running or has just ended.
     pub(super) fn refresh(&self, host: &Arc<str>) -> watch::Receiver<DnsEntry> {
-        let mut known = self.known.lock();
-        if known.len() >= MAX_NAMES {
-            known.retain(|_, found| found.borrow().is_running);
+        let mut entries = self.entries.lock();
+        if entries.len() >= MAX_NAMES {
+            entries.retain(|_, entry| entry.borrow().is_running);
         }
-        let found = known.entry(host.clone()).or_default();
-        if found.send_if_modified(|found| found.begin(Instant::now())) {
-            spawn_job(look_up(host.clone(), found.clone(), self.resolver.clone(), self.threads.clone()));
+        let entry = entries.entry(host.clone()).or_default();
+        if entry.send_if_modified(|entry| entry.begin(Instant::now())) {
+            spawn_job(look_up(host.clone(), entry.clone(), self.resolver.clone(), self.threads.clone()));
         }
-        found.subscribe()
+        entry.subscribe()
     }
 }
 
@@ -135,19 +135,19 @@ impl DnsCache {
 /// threads would delay shutdown.
 async fn look_up(
     host: Arc<str>,
-    found: watch::Sender<DnsEntry>,
+    entry: watch::Sender<DnsEntry>,
     resolver: Resolver,
     threads: Arc<Semaphore>,
 ) {
     let permit = threads.acquire_owned().await;
-    let results = found.clone();
+    let results = entry.clone();
     let started = Thread::start("name-lookup", move || {
         let result = resolver(&host);
-        results.send_modify(|found| found.end(result, Instant::now()));
+        results.send_modify(|entry| entry.end(result, Instant::now()));
         drop(permit);
     });
     if let Err(error) = started {
-        found.send_modify(|found| found.end(Err(error), Instant::now()));
+        entry.send_modify(|entry| entry.end(Err(error), Instant::now()));
     }
 }
 
@@ -159,23 +159,23 @@ mod tests {
     fn begins_no_lookup_when_one_runs_or_has_just_ended() {
         let start = Instant::now();
         let later = start + 9 * LOOKUP_INTERVAL;
-        let mut found = DnsEntry::default();
-        assert!(found.begin(start));
-        assert!(!found.begin(later));
-        found.end(Err(io::Error::other("no server")), later);
-        assert!(!found.begin(later + LOOKUP_INTERVAL / 2));
-        assert!(found.begin(later + LOOKUP_INTERVAL));
+        let mut entry = DnsEntry::default();
+        assert!(entry.begin(start));
+        assert!(!entry.begin(later));
+        entry.end(Err(io::Error::other("no server")), later);
+        assert!(!entry.begin(later + LOOKUP_INTERVAL / 2));
+        assert!(entry.begin(later + LOOKUP_INTERVAL));
     }
 
     #[test]
     fn keeps_the_addresses_when_a_lookup_fails() {
         let addresses = vec![SocketAddr::from(([10, 0, 0, 1], 0))];
-        let mut found = DnsEntry::default();
+        let mut entry = DnsEntry::default();
         for failure in [Err(io::Error::other("no server")), Ok(Vec::new())] {
-            found.end(Ok(addresses.clone()), Instant::now());
-            assert_eq!(found.error, None);
-            found.end(failure, Instant::now());
-            assert!(found.addresses == addresses && found.error.is_some());
+            entry.end(Ok(addresses.clone()), Instant::now());
+            assert_eq!(entry.error, None);
+            entry.end(failure, Instant::now());
+            assert!(entry.addresses == addresses && entry.error.is_some());
         }
     }
 }

@@ -31,13 +31,13 @@ async fn watch(network: Arc<Network>, target: Arc<Target>) {
     // An unreachable peer has a warning of its own.
     let is_in_use = || {
         let history = target.history.lock();
-        !history.is_failing() && history.answered.is_some_and(|at| at.elapsed() < IN_USE)
+        !history.is_failing() && history.last_response.is_some_and(|at| at.elapsed() < IN_USE)
     };
     let mut has_warned = false;
-    let mut error = network.names.error(host).await;
+    let mut error = network.dns.error(host).await;
     while error.is_some() && is_in_use() {
         sleep(INTERVAL).await;
-        error = network.names.error(host).await;
+        error = network.dns.error(host).await;
         match &error {
             Some(error) if !has_warned && is_in_use() => {
                 has_warned = true;

@@ -24,14 +24,15 @@ pub struct AnyRequest<'a> {
 impl<'a> AnyRequest<'a> {
     /// Wraps a function that builds the request for a version.
     pub fn new<R: Request>(request: impl FnOnce(i16) -> R + Send + 'a) -> Self {
-        let encode: Encode<'a> = Box::new(|link, version, id| link.encode(version, id, &request(version)));
+        let encode: Encode<'a> =
+            Box::new(|connection, version, id| connection.encode(version, id, &request(version)));
         Self { key: R::KEY, encode }
     }
 }
 
 /// A response that is not decoded yet. See [`Peer::decode`](super::Peer::decode).
 pub struct AnyResponse {
-    pub(super) link: Arc<PeerConnection>,
+    pub(super) connection: Arc<PeerConnection>,
     pub(super) version: i16,
     pub(super) body: Bytes,
 }

@@ -98,7 +98,7 @@ async fn start(nodes: Vec<Node>) -> u16 {
 fn named(port: u16, resolve: impl Fn(usize) -> Vec<SocketAddr> + Send + Sync + 'static) -> Peer {
     let lookups = AtomicUsize::new(0);
     let mut network = Network::new("cluster".into(), Arc::default());
-    network.names = DnsCache::new(Arc::new(move |_| Ok(resolve(lookups.fetch_add(1, Ordering::SeqCst)))));
+    network.dns = DnsCache::new(Arc::new(move |_| Ok(resolve(lookups.fetch_add(1, Ordering::SeqCst)))));
     let options = PeerOptions { network: Arc::new(network), setup_timeout: 2 * PATIENCE, ..options() };
     Connections::new(options, 0).to((), PeerId::Controller(WANTED), "name", port)
 }
@@ -168,7 +168,7 @@ async fn leaves_a_node_without_identity_when_refusals_last() {
 #[tokio::test]
 async fn keeps_the_connection_when_a_private_api_is_missing() {
     let peer = named(start(vec![Node::default()]).await, |_| vec![address(0)]);
-    let link = peer.link().await.expect("it connects");
+    let link = peer.connection().await.expect("it connects");
     tokio::time::pause();
     for _ in 0..2 {
         let answer = peer.request(0..=0, |_| OttlaNetworkRequest::default()).await;
@@ -193,7 +193,7 @@ async fn ends_a_request_when_its_broker_loses_the_role() {
         let network = Arc::new(Network::new("cluster".into(), cell.clone()));
         let connections = Connections::new(PeerOptions { network, ..options() }, 0);
         let peer = connections.to((), PeerId::Broker(WANTED), "127.0.0.1", port);
-        peer.link().await.expect("it connects");
+        peer.connection().await.expect("it connects");
         tokio::time::pause();
         let mut request = Box::pin(heartbeat(&peer));
         assert!(timeout(5 * DEPOSED_TIMEOUT, &mut request).await.is_err());

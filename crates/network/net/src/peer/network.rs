@@ -73,7 +73,7 @@ type Targets = BTreeMap<(Option<PeerId>, Address), Arc<Target>>;
 /// The peers of one process. The default is for tools: it checks no identity and reports no outage.
 #[derive(Default)]
 pub struct Network {
-    pub(super) names: DnsCache,
+    pub(super) dns: DnsCache,
     /// The names that a `dns_warning` task is currently watching.
     pub(super) watched_names: Mutex<BTreeSet<Arc<str>>>,
     /// `None` if this process is not a node.
@@ -99,7 +99,7 @@ impl Network {
         let now = Instant::now();
         let state = |target: &Arc<Target>| {
             let history = target.history.lock();
-            let answered = history.answered.map(|at| now - at);
+            let answered = history.last_response.map(|at| now - at);
             PeerState {
                 id: target.id,
                 address: target.address.clone(),
@@ -134,7 +134,7 @@ impl Network {
 
     /// Returns what the metadata says about a peer, which decides whether its failures deserve a warning. A
     /// controller announces its clean shutdown by registering with the nil incarnation id (ADR 0046).
-    pub(super) fn listing(&self, target: &Target) -> MetadataStatus {
+    pub(super) fn metadata_status(&self, target: &Target) -> MetadataStatus {
         let image = self.image.get();
         let (host, port) = &target.address;
         let listens =
@@ -158,7 +158,7 @@ impl Network {
         };
         // A shutdown from before this node reached the peer proves nothing: the peer may have restarted and
         // be unable to register.
-        let has_answered = target.history.lock().answered.is_some();
+        let has_answered = target.history.lock().last_response.is_some();
         match (id, image.broker(id.node())) {
             (_, Some(broker)) if broker.in_controlled_shutdown && has_answered => MetadataStatus::Gone,
             (PeerId::Controller(_), _) => MetadataStatus::Unlisted,
@@ -178,7 +178,7 @@ impl Network {
         let stopped = image.controllers.values().filter(|controller| controller.incarnation_id.is_nil());
         stopped
             .filter_map(|controller| targets.get(&(Some(PeerId::Controller(controller.id)), address.clone())))
-            .any(|target| target.history.lock().answered.is_some())
+            .any(|target| target.history.lock().last_response.is_some())
     }
 
     /// True if the requests to a known node at this address fail.

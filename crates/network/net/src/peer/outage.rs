@@ -50,10 +50,10 @@ pub(super) enum ProbeStopReason {
 #[derive(Default)]
 pub(super) struct PeerHistory {
     /// Time of the last response.
-    pub(super) answered: Option<Instant>,
+    pub(super) last_response: Option<Instant>,
     failure: Option<FailureStreak>,
     /// True while a task is probing the peer.
-    is_watched: bool,
+    is_probing: bool,
 }
 
 /// The failures since the last response.
@@ -66,15 +66,15 @@ struct FailureStreak {
 }
 
 impl PeerHistory {
-    pub(super) fn succeeded(&mut self, now: Instant) {
-        self.answered = Some(now);
+    pub(super) fn record_response(&mut self, now: Instant) {
+        self.last_response = Some(now);
         self.failure = None;
     }
 
     /// Counts a failed request. True if probes must begin.
-    pub(super) fn failed(&mut self, now: Instant) -> bool {
+    pub(super) fn record_failure(&mut self, now: Instant) -> bool {
         self.failure.get_or_insert(FailureStreak { first: now, last: now, cause: None }).last = now;
-        !std::mem::replace(&mut self.is_watched, true)
+        !std::mem::replace(&mut self.is_probing, true)
     }
 
     pub(super) fn is_failing(&self) -> bool {
@@ -87,31 +87,35 @@ impl PeerHistory {
     }
 
     /// Counts a failed probe. Returns the outage if it deserves a warning.
-    pub(super) fn probed(
+    pub(super) fn record_failed_probe(
         &mut self,
         error: &PeerError,
-        listing: MetadataStatus,
+        status: MetadataStatus,
         now: Instant,
     ) -> Option<Outage> {
         let failure = self.failure.as_mut()?;
         let is_closed = matches!(error, PeerError::Connect(e) if e.kind() == ErrorKind::ConnectionRefused);
         // The controller has already reported that this broker is gone, and it may have been a clean
         // shutdown.
-        if listing == MetadataStatus::Fenced && is_closed && failure.cause.is_none() {
+        if status == MetadataStatus::Fenced && is_closed && failure.cause.is_none() {
             self.failure = None;
             return None;
         }
-        if listing == MetadataStatus::Gone || now < failure.first + OUTAGE_AFTER {
+        if status == MetadataStatus::Gone || now < failure.first + OUTAGE_AFTER {
             return None;
         }
         failure.cause = Some(error.to_string());
-        let may_restart = listing == MetadataStatus::Unlisted && is_closed;
+        let may_restart = status == MetadataStatus::Unlisted && is_closed;
         self.outage(now).filter(|outage| !may_restart || outage.duration >= RESTART)
     }
 
     /// Stops probing if the peer has responded or is no longer needed, and returns the reason.
-    pub(super) fn end(&mut self, listing: MetadataStatus, now: Instant) -> Option<ProbeStopReason> {
-        let end = match (&self.failure, listing) {
+    pub(super) fn try_stop_probing(
+        &mut self,
+        status: MetadataStatus,
+        now: Instant,
+    ) -> Option<ProbeStopReason> {
+        let end = match (&self.failure, status) {
             (None, _) => ProbeStopReason::Reached,
             (Some(_), MetadataStatus::Gone) => ProbeStopReason::Unneeded,
             (Some(failure), MetadataStatus::Unlisted) if now >= failure.last + NEEDED => {
@@ -120,7 +124,7 @@ impl PeerHistory {
             (Some(_), _) => return None,
         };
         self.failure = None;
-        self.is_watched = false;
+        self.is_probing = false;
         Some(end)
     }
 }
@@ -135,22 +139,23 @@ mod tests {
 
     fn failing(start: Instant) -> PeerHistory {
         let mut history = PeerHistory::default();
-        assert!(history.failed(start) && !history.failed(start), "probes begin once");
+        assert!(history.record_failure(start) && !history.record_failure(start), "probes begin once");
         history
     }
 
     /// Returns the second in which the warning is due, if all probes fail.
-    fn warning(listing: MetadataStatus, is_closed: bool) -> Option<u64> {
+    fn warning(status: MetadataStatus, is_closed: bool) -> Option<u64> {
         let start = Instant::now();
         let mut history = failing(start);
-        (1..99)
-            .find(|at| history.probed(&probe(is_closed), listing, start + Duration::from_secs(*at)).is_some())
+        (1..99).find(|at| {
+            history.record_failed_probe(&probe(is_closed), status, start + Duration::from_secs(*at)).is_some()
+        })
     }
 
     #[test]
     fn warns_when_failures_last() {
-        for listing in [MetadataStatus::Active, MetadataStatus::Fenced, MetadataStatus::Unlisted] {
-            assert_eq!(warning(listing, false), Some(5));
+        for status in [MetadataStatus::Active, MetadataStatus::Fenced, MetadataStatus::Unlisted] {
+            assert_eq!(warning(status, false), Some(5));
         }
         assert_eq!(warning(MetadataStatus::Active, true), Some(5));
     }
@@ -167,23 +172,26 @@ mod tests {
         let start = Instant::now();
         let now = start + OUTAGE_AFTER;
         let mut history = failing(start);
-        assert!(history.probed(&probe(true), MetadataStatus::Active, now).is_some());
-        assert!(history.probed(&probe(true), MetadataStatus::Fenced, now).is_some());
-        history.succeeded(now);
-        assert_eq!(history.probed(&probe(false), MetadataStatus::Active, now), None);
-        assert_eq!(history.end(MetadataStatus::Active, now), Some(ProbeStopReason::Reached));
-        assert!(history.failed(now));
+        assert!(history.record_failed_probe(&probe(true), MetadataStatus::Active, now).is_some());
+        assert!(history.record_failed_probe(&probe(true), MetadataStatus::Fenced, now).is_some());
+        history.record_response(now);
+        assert_eq!(history.record_failed_probe(&probe(false), MetadataStatus::Active, now), None);
+        assert_eq!(history.try_stop_probing(MetadataStatus::Active, now), Some(ProbeStopReason::Reached));
+        assert!(history.record_failure(now));
     }
 
     #[test]
     fn ends_the_probes_when_a_peer_is_not_needed() {
         let start = Instant::now();
-        assert_eq!(failing(start).end(MetadataStatus::Gone, start), Some(ProbeStopReason::Unneeded));
-        assert_eq!(failing(start).end(MetadataStatus::Unlisted, start), None);
         assert_eq!(
-            failing(start).end(MetadataStatus::Unlisted, start + NEEDED),
+            failing(start).try_stop_probing(MetadataStatus::Gone, start),
             Some(ProbeStopReason::Unneeded)
         );
-        assert_eq!(failing(start).end(MetadataStatus::Fenced, start + NEEDED), None);
+        assert_eq!(failing(start).try_stop_probing(MetadataStatus::Unlisted, start), None);
+        assert_eq!(
+            failing(start).try_stop_probing(MetadataStatus::Unlisted, start + NEEDED),
+            Some(ProbeStopReason::Unneeded)
+        );
+        assert_eq!(failing(start).try_stop_probing(MetadataStatus::Fenced, start + NEEDED), None);
     }
 }

@@ -60,7 +60,7 @@ impl PeerSecurity {
     }
 
     /// Forgets the logged problems, because a connection is ready for requests.
-    pub(super) fn succeeded(&self) {
+    pub(super) fn reset_warnings(&self) {
         self.logged.resolve();
     }
 

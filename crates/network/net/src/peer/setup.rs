@@ -50,10 +50,10 @@ impl<'a> Setup<'a> {
     /// Connects, checks the peer's identity, negotiates versions, and authenticates.
     pub(super) fn for_requests(self) -> BoxFuture<'a, Result<PeerConnection, PeerError>> {
         Box::pin(async move {
-            let mut link = self.any_address().await?;
-            let auth = within(self.limit, link.authenticate(self.target, self.options)).await;
+            let mut connection = self.any_address().await?;
+            let auth = within(self.limit, connection.authenticate(self.target, self.options)).await;
             auth.unwrap_or_else(|| Err(timed_out("authentication timed out".to_owned())))?;
-            Ok(link)
+            Ok(connection)
         })
     }
 
@@ -77,14 +77,15 @@ impl<'a> Setup<'a> {
     /// Returns the first connection that succeeds. Addresses that a lookup finds in the meantime are tried
     /// too.
     async fn race(&self) -> Result<PeerConnection, PeerError> {
-        let names = &self.options.network.names;
+        let dns = &self.options.network.dns;
         let host = &self.target.address.0;
-        let found = names.find(host, self.limit).await.map_err(PeerError::Connect)?;
+        let dns_entry = dns.find(host, self.limit).await.map_err(PeerError::Connect)?;
         let mut tried = Vec::new();
         let mut attempts = FuturesUnordered::new();
         let mut errors = Vec::new();
         loop {
-            let next = self.candidates(&found.borrow()).into_iter().find(|socket| !tried.contains(socket));
+            let next =
+                self.candidates(&dns_entry.borrow()).into_iter().find(|socket| !tried.contains(socket));
             if let Some(socket) = next
                 && tried.len() < MAX_TRIED
             {
@@ -94,20 +95,20 @@ impl<'a> Setup<'a> {
             tokio::select! {
                 biased;
                 ended = attempts.next() => match ended {
-                    Some(Ok(link)) => return Ok(link),
+                    Some(Ok(connection)) => return Ok(connection),
                     Some(Err(error)) => errors.push(error),
-                    None => return Err(explain(errors, &found.borrow())),
+                    None => return Err(explain(errors, &dns_entry.borrow())),
                 },
                 // The address may be unresponsive because the peer has moved.
-                () = sleep(STAGGER) => drop(names.refresh(host)),
+                () = sleep(STAGGER) => drop(dns.refresh(host)),
             }
         }
     }
 
     /// Returns the addresses in the order in which they are tried. An address that seemed to belong to a
     /// different node comes last.
-    fn candidates(&self, found: &DnsEntry) -> Vec<SocketAddr> {
-        let mut sockets = found.addresses.clone();
+    fn candidates(&self, dns_entry: &DnsEntry) -> Vec<SocketAddr> {
+        let mut sockets = dns_entry.addresses.clone();
         sockets.iter_mut().for_each(|socket| socket.set_port(self.target.address.1));
         let suspect = *self.target.suspect.lock();
         if let Some(index) = sockets.iter().position(|socket| Some(*socket) == suspect) {
@@ -118,7 +119,7 @@ impl<'a> Setup<'a> {
 
     /// Connects to one address. Boxed, because the state of a handshake is large.
     fn attempt(&self, socket: SocketAddr) -> BoxFuture<'_, Result<PeerConnection, PeerError>> {
-        let ended = move |made: Option<_>| made.unwrap_or_else(|| Err(silent(socket)));
+        let ended = move |connected: Option<_>| connected.unwrap_or_else(|| Err(no_response_error(socket)));
         within(self.limit, self.shake_hands(socket)).map(ended).boxed()
     }
 
@@ -129,7 +130,8 @@ impl<'a> Setup<'a> {
         // This timeout does not grow, because TCP retransmits at increasing intervals, and would be slow to
         // notice that the network has recovered.
         let limit = options.setup_timeout.min(NETWORK_TIMEOUT);
-        let stream = within(limit, TcpStream::connect(address)).await.ok_or_else(|| silent(address))?;
+        let stream =
+            within(limit, TcpStream::connect(address)).await.ok_or_else(|| no_response_error(address))?;
         let stream = stream.map_err(PeerError::Connect)?;
         if !self.is_bare {
             set_options(&stream, options).map_err(PeerError::Connect)?;
@@ -137,11 +139,12 @@ impl<'a> Setup<'a> {
         let socket = Socket::new(stream);
         let meter = socket.meter();
         let stream = options.security.protect(socket, &target.address.0).await.map_err(PeerError::Connect)?;
-        let mut link = PeerConnection::start(target, address, stream, meter, options, self.pool.clone());
+        let mut connection =
+            PeerConnection::start(target, address, stream, meter, options, self.pool.clone());
         if !self.is_bare {
-            link.negotiate_versions(target, options).await?;
+            connection.negotiate_versions(target, options).await?;
         }
-        Ok(link)
+        Ok(connection)
     }
 }
 
@@ -159,13 +162,13 @@ fn timed_out(text: String) -> PeerError {
     PeerError::Connect(io::Error::new(ErrorKind::TimedOut, text))
 }
 
-fn silent(socket: SocketAddr) -> PeerError {
+fn no_response_error(socket: SocketAddr) -> PeerError {
     timed_out(format!("timed out without an answer from {socket}"))
 }
 
 /// Returns the most informative error. A refused connection suggests that the peer's process has exited, so
 /// it is reported only if no other address failed in a less conclusive way.
-fn explain(errors: Vec<PeerError>, found: &DnsEntry) -> PeerError {
+fn explain(errors: Vec<PeerError>, dns_entry: &DnsEntry) -> PeerError {
     let weight = |error: &PeerError| match error {
         PeerError::Connect(error) => match error.raw_os_error() {
             // This machine lacks IPv6 or IPv4.
@@ -175,7 +178,7 @@ fn explain(errors: Vec<PeerError>, found: &DnsEntry) -> PeerError {
         },
         _ => 3,
     };
-    match (errors.into_iter().max_by_key(weight), &found.error) {
+    match (errors.into_iter().max_by_key(weight), &dns_entry.error) {
         (Some(PeerError::Connect(error)), Some(lookup)) => {
             let text = format!("{error}, at the last known address ({lookup})");
             PeerError::Connect(io::Error::new(error.kind(), text))

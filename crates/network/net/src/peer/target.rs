@@ -69,15 +69,15 @@ impl Target {
     }
 
     /// Records a response.
-    pub(super) fn succeeded(&self) {
-        self.history.lock().succeeded(Instant::now());
+    pub(super) fn record_response(&self) {
+        self.history.lock().record_response(Instant::now());
     }
 
     /// Records a request that got no response, and starts probing if necessary. Only the probes decide
     /// whether the peer is unreachable, because the request itself may have caused the failure.
-    pub(super) fn failed(self: &Arc<Self>, options: &PeerOptions) {
+    pub(super) fn record_failure(self: &Arc<Self>, options: &PeerOptions) {
         let is_reported = options.network.cluster_id.is_some() && !options.is_optional;
-        if is_reported && self.history.lock().failed(Instant::now()) {
+        if is_reported && self.history.lock().record_failure(Instant::now()) {
             let options = PeerOptions { user: None, metrics: Arc::default(), ..options.clone() };
             Task::start("peer-probes", self.clone().watch(options)).detach();
         }
@@ -89,8 +89,8 @@ impl Target {
         let mut has_warned = false;
         let end = loop {
             sleep(PROBE_INTERVAL).await;
-            let listing = options.network.listing(&self);
-            if let Some(end) = self.history.lock().end(listing, Instant::now()) {
+            let status = options.network.metadata_status(&self);
+            if let Some(end) = self.history.lock().try_stop_probing(status, Instant::now()) {
                 break end;
             }
             if let Some(Outage { duration, cause }) = self.probe(&options).await
@@ -116,10 +116,10 @@ impl Target {
     async fn probe(&self, options: &PeerOptions) -> Option<Outage> {
         let setup = Setup::new(self, options, BufferPool::new(0), NETWORK_TIMEOUT);
         let Err(error) = setup.for_requests().await else {
-            self.succeeded();
+            self.record_response();
             return None;
         };
-        let listing = options.network.listing(self);
-        self.history.lock().probed(&error, listing, Instant::now())
+        let status = options.network.metadata_status(self);
+        self.history.lock().record_failed_probe(&error, status, Instant::now())
     }
 }

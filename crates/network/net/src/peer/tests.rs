@@ -106,7 +106,7 @@ pub(super) async fn heartbeat(peer: &Peer) -> Result<(i16, HeartbeatResponse), P
 #[tokio::test]
 async fn negotiates_private_api_when_the_peer_lists_it() {
     let (peer, _) = peer(options(), ok).await;
-    let link = peer.link().await.expect("it connects");
+    let link = peer.connection().await.expect("it connects");
     assert_eq!(link.common_version(OttlaRaftRequest::KEY, 0..=3).ok(), Some(2));
     assert!(link.common_version(OttlaReportRequest::KEY, 0..=3).is_err(), "the peer does not list it");
     let error =
@@ -171,7 +171,7 @@ async fn closes_the_connection_after_a_timeout() {
     let (peer, count) = peer(options.clone(), || Box::new(|_, _, _| Some(Vec::new()))).await;
     for _ in 0..2 {
         // Connects first, because the timeout also limits that step.
-        without_time(peer.link()).await.expect("it connects");
+        without_time(peer.connection()).await.expect("it connects");
         assert!(matches!(heartbeat(&peer).await, Err(PeerError::TimedOut)));
     }
     assert_eq!(count.load(Ordering::SeqCst), 2);
@@ -194,7 +194,7 @@ async fn fails_requests_in_flight_when_closed() {
         let peer = peer.clone();
         async move { heartbeat(&peer).await }
     });
-    while peer.open_link().is_none() {
+    while peer.open_connection().is_none() {
         tokio::task::yield_now().await;
     }
     peer.close();
@@ -380,7 +380,7 @@ async fn decodes_a_large_answer() {
         stream.read_u8().await
     });
     let peer = Peer::new("127.0.0.1", port, options());
-    let link = peer.link().await.expect("it connects");
+    let link = peer.connection().await.expect("it connects");
     assert_eq!(link.common_version(1, 0..=9).ok(), Some(2));
 }
 

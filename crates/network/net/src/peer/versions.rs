@@ -23,21 +23,21 @@ pub const SOURCE_PORT_TAG: i32 = 0x4f61;
 /// Requests the API versions that the peer supports. `expected` is the cluster id and node id that the peer
 /// must have.
 pub(super) async fn negotiate(
-    link: &PeerConnection,
+    connection: &PeerConnection,
     client_id: &str,
     expected: Option<(&str, NodeId)>,
 ) -> Result<ApiVersionsResponse, PeerError> {
     let newest = api::by_key(api::API_VERSIONS).map_or(0, api::Api::max_stable);
-    let mut answer = ask(link, newest, client_id, expected).await?;
-    if answer.error_code == ErrorCode::UNSUPPORTED_VERSION.0 {
+    let mut response = request_versions(connection, newest, client_id, expected).await?;
+    if response.error_code == ErrorCode::UNSUPPORTED_VERSION.0 {
         // KIP-511: the response has version 0 and lists the supported versions.
-        let theirs = answer.api_keys.iter().find(|one| one.api_key == api::API_VERSIONS);
+        let theirs = response.api_keys.iter().find(|one| one.api_key == api::API_VERSIONS);
         let version = theirs.map_or(0, |one| one.max_version).clamp(0, newest);
-        answer = ask(link, version, client_id, expected).await?;
+        response = request_versions(connection, version, client_id, expected).await?;
     }
-    match ErrorCode(answer.error_code) {
-        ErrorCode::NONE => Ok(answer),
-        ErrorCode::REBOOTSTRAP_REQUIRED => Err(PeerError::WrongNode(link.socket)),
+    match ErrorCode(response.error_code) {
+        ErrorCode::NONE => Ok(response),
+        ErrorCode::REBOOTSTRAP_REQUIRED => Err(PeerError::WrongNode(connection.socket)),
         _ => Err(PeerError::Unsupported { api: api::API_VERSIONS, ours: 0..=newest, theirs: None }),
     }
 }
@@ -54,8 +54,8 @@ pub(super) fn describe_mismatch(
     format!("the peer supports {theirs} of {name}, and this node {}", show(ours))
 }
 
-async fn ask(
-    link: &PeerConnection,
+async fn request_versions(
+    connection: &PeerConnection,
     version: i16,
     client_id: &str,
     expected: Option<(&str, NodeId)>,
@@ -68,12 +68,12 @@ async fn ask(
     if version >= IDENTITY_VERSION {
         request.cluster_id = expected.map(|(cluster_id, _)| wire(cluster_id));
         request.node_id = expected.map_or(-1, |(_, node_id)| node_id);
-        if let Some(port) = expected.and(link.meter.local_port()) {
+        if let Some(port) = expected.and(connection.meter.local_port()) {
             let field = Bytes::copy_from_slice(&port.to_be_bytes());
             request.unknown_tagged_fields.insert(SOURCE_PORT_TAG, field);
         }
     }
-    let mut body = link.exchange(link.encode(version, client_id, &request)?).await?;
+    let mut body = connection.exchange(connection.encode(version, client_id, &request)?).await?;
     let is_unsupported = body.starts_with(&ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes());
     Ok(decode_response(api::API_VERSIONS, if is_unsupported { 0 } else { version }, &mut body)?)
 }

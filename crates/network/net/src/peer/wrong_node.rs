@@ -35,21 +35,21 @@ pub(super) fn is_refusal(version: i16, response: &dyn ErrorCodes) -> bool {
 pub(super) struct WrongNodeDetector {
     since: Option<Instant>,
     /// True if the latest response was a refusal.
-    is_latest: bool,
+    last_was_refusal: bool,
 }
 
 impl WrongNodeDetector {
     /// Counts a response, before its content is known.
-    pub(super) fn answered(&mut self) {
-        if !std::mem::take(&mut self.is_latest) {
+    pub(super) fn record_response(&mut self) {
+        if !std::mem::take(&mut self.last_was_refusal) {
             self.since = None;
         }
     }
 
     /// Marks the latest response as a refusal. Returns true if the refusals have persisted for
     /// [`REPLACE_AFTER`].
-    pub(super) fn refused(&mut self, now: Instant) -> bool {
-        self.is_latest = true;
+    pub(super) fn record_refusal(&mut self, now: Instant) -> bool {
+        self.last_was_refusal = true;
         now >= *self.since.get_or_insert(now) + REPLACE_AFTER
     }
 }
@@ -63,9 +63,9 @@ mod tests {
         for successes in 0..2 {
             let start = Instant::now();
             let mut refusals = WrongNodeDetector::default();
-            assert!(!refusals.refused(start));
-            (0..=successes).for_each(|_| refusals.answered());
-            assert_eq!(refusals.refused(start + REPLACE_AFTER), successes == 0);
+            assert!(!refusals.record_refusal(start));
+            (0..=successes).for_each(|_| refusals.record_response());
+            assert_eq!(refusals.record_refusal(start + REPLACE_AFTER), successes == 0);
         }
     }
 }

@@ -10,7 +10,7 @@ use super::{
 };
 
 /// Maximum number of round trips. A handshake needs three.
-const TURNS: usize = 20;
+const MAX_ROUND_TRIPS: usize = 20;
 
 /// The server's side of a connection.
 pub(super) struct Server(pub(super) TlsSession);
@@ -20,11 +20,11 @@ impl Server {
         TlsSession::new(tls.server().ok_or(io::ErrorKind::Unsupported)?).map(Self)
     }
 
-    /// Receives bytes, which arrive in pieces of `piece` bytes. Appends the client's data to `data`.
-    pub(super) fn receive(&mut self, bytes: &[u8], piece: usize, data: &mut Vec<u8>) -> io::Result<()> {
+    /// Receives bytes, which arrive in pieces of `chunk_size` bytes. Appends the client's data to `data`.
+    pub(super) fn receive(&mut self, bytes: &[u8], chunk_size: usize, data: &mut Vec<u8>) -> io::Result<()> {
         let session = &mut self.0;
         let mut out = [0; 100];
-        for part in bytes.chunks(piece.max(1)) {
+        for part in bytes.chunks(chunk_size.max(1)) {
             let kept = session.incomplete();
             assert!(kept <= HANDSHAKE_MAX, "{kept} bytes of an incomplete message are kept");
             let mut input = vec![0; kept + part.len()];
@@ -46,17 +46,17 @@ impl Server {
 ///
 /// # Errors
 /// The bytes are not a valid TLS handshake.
-pub fn begin(server: &Tls, bytes: &[u8], piece: usize) -> io::Result<Vec<u8>> {
+pub fn begin(server: &Tls, bytes: &[u8], chunk_size: usize) -> io::Result<Vec<u8>> {
     let mut server = Server::new(server)?;
     let mut data = Vec::new();
-    let received = server.receive(bytes, piece, &mut data);
+    let received = server.receive(bytes, chunk_size, &mut data);
     // It must be safe to take the alerts and to close the session even after an error.
     drop((server.0.take_outgoing(), server.0.close()));
     received.map(|()| data)
 }
 
 /// Runs a handshake, after which the client sends `data`. Returns the data that the server has decrypted. The
-/// client's bytes arrive in chunks of `piece` bytes. Each entry of `corruptions` corrupts one byte, and
+/// client's bytes arrive in chunks of `chunk_size` bytes. Each entry of `corruptions` corrupts one byte, and
 /// consists of a position in the client's byte stream and an XOR mask.
 ///
 /// # Errors
@@ -64,7 +64,7 @@ pub fn begin(server: &Tls, bytes: &[u8], piece: usize) -> io::Result<Vec<u8>> {
 pub fn converse(
     server: &Tls,
     client: &Tls,
-    piece: usize,
+    chunk_size: usize,
     corruptions: &[(usize, u8)],
     data: &[u8],
 ) -> io::Result<Vec<u8>> {
@@ -74,7 +74,7 @@ pub fn converse(
     let mut received = Vec::new();
     let mut sent = 0;
     client.writer().write_all(data)?;
-    for _ in 0..TURNS {
+    for _ in 0..MAX_ROUND_TRIPS {
         let mut bytes = Vec::new();
         while client.wants_write() {
             client.write_tls(&mut bytes)?;
@@ -85,7 +85,7 @@ pub fn converse(
             }
         }
         sent += bytes.len();
-        server.receive(&bytes, piece, &mut received)?;
+        server.receive(&bytes, chunk_size, &mut received)?;
         let answer = server.0.take_outgoing();
         let mut answer = &*answer;
         while !answer.is_empty() {

@@ -16,8 +16,8 @@ pub(super) type FileState = (String, Option<(u64, SystemTime)>);
 /// Returns the present state of each file.
 pub(super) fn states<'a>(paths: impl IntoIterator<Item = &'a String>) -> Vec<FileState> {
     let state = |path: &String| {
-        let found = fs::metadata(path).ok();
-        (path.clone(), found.and_then(|found| Some((found.len(), found.modified().ok()?))))
+        let metadata = fs::metadata(path).ok();
+        (path.clone(), metadata.and_then(|metadata| Some((metadata.len(), metadata.modified().ok()?))))
     };
     paths.into_iter().map(state).collect()
 }

@@ -16,12 +16,12 @@ use super::decrypted::Decrypted;
 /// Maximum plaintext size of a TLS record, in bytes.
 const RECORD_DATA: usize = 16 << 10;
 /// Maximum length of a TLS record in bytes, including its header and authentication tag.
-pub(crate) const RECORD_MAX: usize = RECORD_DATA + 256 + HEAD;
+pub(crate) const RECORD_MAX: usize = RECORD_DATA + 256 + HEADER_LEN;
 /// Maximum number of bytes that are buffered for an incomplete handshake message. This allows for long
 /// certificate chains.
 pub(crate) const HANDSHAKE_MAX: usize = 64 << 10;
 /// Length of a TLS record header in bytes. Its last two bytes give the length of the payload.
-const HEAD: usize = 5;
+const HEADER_LEN: usize = 5;
 /// Upper bound on the bytes that the header and authentication tag add to a TLS record.
 const OVERHEAD: usize = 64;
 
@@ -72,7 +72,7 @@ impl TlsSession {
     /// continue.
     pub(crate) fn missing(&self) -> usize {
         let begun = &self.received[self.complete..];
-        let needed = record_length(begun).unwrap_or(if begun.is_empty() { 1 } else { HEAD });
+        let needed = record_length(begun).unwrap_or(if begun.is_empty() { 1 } else { HEADER_LEN });
         needed.saturating_sub(begun.len()).max(1)
     }
 
@@ -211,7 +211,7 @@ fn complete_records(bytes: &[u8]) -> usize {
 /// Returns the length of the first record including its header, or `None` if the header is incomplete.
 fn record_length(bytes: &[u8]) -> Option<usize> {
     let [_, _, _, high, low] = *bytes.first_chunk()?;
-    Some(HEAD + usize::from(u16::from_be_bytes([high, low])))
+    Some(HEADER_LEN + usize::from(u16::from_be_bytes([high, low])))
 }
 
 /// Appends a TLS protocol message to `outgoing`.

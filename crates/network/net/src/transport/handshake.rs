@@ -23,7 +23,7 @@ use crate::{
 
 /// Number of bytes of an incomplete message that may be buffered without reserving handshake memory. Typical
 /// certificate chains are shorter, so an attacker who exhausts that memory cannot lock out ordinary clients.
-const FREE: usize = 8 << 10;
+const UNRESERVED_MAX: usize = 8 << 10;
 
 /// The memory that a handshake has reserved for an incomplete message, and the time of its first reservation.
 type HandshakeReservation = Option<(OwnedSemaphorePermit, Instant)>;
@@ -31,7 +31,7 @@ type HandshakeReservation = Option<(OwnedSemaphorePermit, Instant)>;
 impl Transport {
     /// Performs the TLS handshake with a client. Returns the connection and the client's certificate.
     ///
-    /// Verifying a forged certificate chain can take milliseconds. If `turns` is given, each step therefore
+    /// Verifying a forged certificate chain can take milliseconds. If `permits` is given, each step therefore
     /// acquires a permit from it and runs off the worker thread.
     ///
     /// # Errors
@@ -41,17 +41,17 @@ impl Transport {
         stream: TcpStream,
         config: Arc<ServerConfig>,
         memory: &RequestMemory,
-        turns: Option<&Semaphore>,
+        permits: Option<&Semaphore>,
     ) -> io::Result<(Self, Option<Vec<u8>>)> {
         // Wait for the first byte, so that a silent client costs only its socket. This uses `peek` because
         // Tokio assumes that a new socket is readable.
         stream.peek(&mut [0]).await?;
         let mut session = TlsSession::new(config)?;
-        let mut held = None;
+        let mut reservation = None;
         let threshold = ReceiveLowWaterMark::default();
         while session.is_handshaking() {
-            hold(&mut held, session.incomplete(), memory)?;
-            match held {
+            grow_reservation(&mut reservation, session.incomplete(), memory)?;
+            match reservation {
                 None => stream.readable().await?,
                 // Wake up regularly, so that a slow client loses its reservation when memory is low.
                 Some(_) => match timeout(SLOW_AFTER, stream.readable()).await {
@@ -59,10 +59,10 @@ impl Transport {
                     Err(_) => continue,
                 },
             }
-            let turn = OptionFuture::from(turns.map(Semaphore::acquire)).await;
+            let permit = OptionFuture::from(permits.map(Semaphore::acquire)).await;
             let step =
-                block_in_place_if(turn.is_some(), || receive(&stream, &mut session, &memory.pool, &mut []));
-            drop(turn);
+                block_in_place_if(permit.is_some(), || receive(&stream, &mut session, &memory.pool, &mut []));
+            drop(permit);
             let received = match step {
                 Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                     continue;
@@ -91,11 +91,15 @@ impl Transport {
 ///
 /// # Errors
 /// The handshake memory is exhausted, or it is running low and this handshake is slow.
-fn hold(held: &mut HandshakeReservation, bytes: usize, memory: &RequestMemory) -> io::Result<()> {
+fn grow_reservation(
+    reservation: &mut HandshakeReservation,
+    bytes: usize,
+    memory: &RequestMemory,
+) -> io::Result<()> {
     let low = || io::Error::other("memory for TLS handshakes is low: raise queued.max.request.bytes");
     let reserve = |bytes| memory.try_reserve_handshake(bytes).ok_or_else(low);
-    match held {
-        None if bytes > FREE => *held = Some((reserve(bytes)?, Instant::now())),
+    match reservation {
+        None if bytes > UNRESERVED_MAX => *reservation = Some((reserve(bytes)?, Instant::now())),
         None => {}
         Some((_, since)) if since.elapsed() >= SLOW_AFTER && memory.is_scarce_for_handshakes() => {
             return Err(low());

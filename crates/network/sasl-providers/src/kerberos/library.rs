@@ -202,10 +202,10 @@ impl Library {
             let mut text = Buffer::EMPTY;
             let mechanism = ObjectId::new(KERBEROS);
             // SAFETY: All arguments are valid during the call.
-            let found =
+            let major =
                 unsafe { (self.display_status)(&mut minor, status, kind, &mechanism, &mut more, &mut text) };
             let text = self.take(text);
-            if found & ERRORS != 0 {
+            if major & ERRORS != 0 {
                 break;
             }
             texts.push(String::from_utf8_lossy(&text).trim_end_matches('.').to_owned());
@@ -266,11 +266,11 @@ impl OwnedHandle {
     fn text(&self) -> Result<String, String> {
         let mut text = Buffer::EMPTY;
         // SAFETY: The handle is a name. The other arguments are valid during the call.
-        let shown = self.library.call(|functions, minor| unsafe {
+        let status = self.library.call(|functions, minor| unsafe {
             (functions.display_name)(minor, self.handle, &mut text, null_mut())
         });
         let text = self.library.take(text);
-        shown?;
+        status?;
         String::from_utf8(text).map_err(|_| "the principal is not valid UTF-8".into())
     }
 }
@@ -288,13 +288,13 @@ impl Drop for OwnedHandle {
 pub(super) struct Credential(OwnedHandle);
 
 impl Credential {
-    /// Acquires a credential, for initiating connections if `connects` is true, and otherwise for accepting
+    /// Acquires a credential, for initiating connections if `is_client` is true, and otherwise for accepting
     /// them. `store` gives the locations of the keytab and the ticket cache. If it is empty, the library uses
     /// the locations from its own configuration.
     pub(super) fn acquire(
         library: &'static Library,
         principal: Option<&str>,
-        connects: bool,
+        is_client: bool,
         store: &[(&str, String)],
     ) -> Result<Self, String> {
         let name = principal.map(|principal| library.name(principal, NameType::Principal)).transpose()?;
@@ -307,7 +307,7 @@ impl Credential {
         let store = if pairs.is_empty() { null() } else { &raw const store };
         let kerberos = ObjectId::new(KERBEROS);
         let mechanisms = ObjectIds { count: 1, elements: &kerberos };
-        let usage = if connects { INITIATE } else { ACCEPT };
+        let usage = if is_client { INITIATE } else { ACCEPT };
         let name = name.as_ref().map_or(null_mut(), |name| name.handle);
         let mut credential = library.owned(library.functions.release_cred);
         // SAFETY: All arguments are valid during the call. The library copies what it keeps.
@@ -362,7 +362,7 @@ impl Context {
 impl SecurityContext for Context {
     fn step(&mut self, token: &[u8]) -> Result<Vec<u8>, String> {
         let token = Buffer::lend(token);
-        let mut answer = Buffer::EMPTY;
+        let mut output_token = Buffer::EMPTY;
         let kerberos = ObjectId::new(KERBEROS);
         let library = self.library();
         let credential = self.credential.0.handle;
@@ -383,7 +383,7 @@ impl SecurityContext for Context {
                     null(),
                     &token,
                     null_mut(),
-                    &mut answer,
+                    &mut output_token,
                     null_mut(),
                     null_mut(),
                 ),
@@ -395,16 +395,16 @@ impl SecurityContext for Context {
                     null(),
                     null_mut(),
                     null_mut(),
-                    &mut answer,
+                    &mut output_token,
                     null_mut(),
                     null_mut(),
                     null_mut(),
                 ),
             }
         });
-        let answer = library.take(answer);
+        let output_token = library.take(output_token);
         self.is_complete = status? & CONTINUE_NEEDED == 0;
-        Ok(answer)
+        Ok(output_token)
     }
 
     fn is_established(&self) -> bool {

@@ -1,7 +1,7 @@
 //! The reasons why a group is stalled in a partition, or seems to be.
 
 use ottla_report::{
-    GroupLag, QueueLimit, SharePartitionReport,
+    GroupLag, SharePartitionLimit, SharePartitionReport,
     progress::{OffsetMovement, ProbeResult},
 };
 
@@ -36,25 +36,25 @@ pub(super) enum Cause {
 impl Cause {
     /// Returns the reasons that apply. There is none if the group keeps up in the partition.
     pub(super) fn all(group: &GroupLag, position: &Position<'_>) -> impl Iterator<Item = Self> + use<> {
-        let found = match position.log {
-            None if position.place.leader < 0 => [Some(Self::NoLeader), None],
+        let causes = match position.log {
+            None if position.group_position.leader < 0 => [Some(Self::NoLeader), None],
             None => [Some(Self::SilentLeader), None],
             Some(_) if group.members > 0 && group.has_assignment() && !position.is_topic_read => {
                 [(position.lag() != Some(0)).then_some(Self::LeftTopic), None]
             }
             Some(log) if position.is_stored => [of_log(position, log), Some(Self::NotLoaded)],
             Some(log) => {
-                let queue_cause = position.queue.and_then(cause_of_queue);
-                [of_log(position, log), queue_cause.or_else(|| of_lag(group, position, log))]
+                let share_error = position.share_partition.and_then(of_share_error);
+                [of_log(position, log), share_error.or_else(|| of_lag(group, position, log))]
             }
         };
-        found.into_iter().flatten()
+        causes.into_iter().flatten()
     }
 }
 
 /// Returns the cause that lies in the log: it is not replicated, or the group's offset is outside it.
 fn of_log(position: &Position<'_>, log: &ProbeResult) -> Option<Cause> {
-    match position.place.offset {
+    match position.group_position.offset {
         _ if log.stalled > 0 => Some(Cause::NotReplicated),
         offset if offset > log.end => Some(Cause::BeyondEnd),
         // Many clients commit the offset of a transaction marker, so a single deleted offset does not prove
@@ -65,11 +65,11 @@ fn of_log(position: &Position<'_>, log: &ProbeResult) -> Option<Cause> {
 }
 
 /// Returns the cause if a share partition fails to load or write its state, or to write dead letters.
-fn cause_of_queue(queue: &SharePartitionReport) -> Option<Cause> {
-    if queue.load_error.is_some() || queue.write_error.is_some() {
+fn of_share_error(share_partition: &SharePartitionReport) -> Option<Cause> {
+    if share_partition.load_error.is_some() || share_partition.write_error.is_some() {
         return Some(Cause::StateFails);
     }
-    queue.dead_letter_error.is_some().then_some(Cause::DeadLetterFails)
+    share_partition.dead_letter_error.is_some().then_some(Cause::DeadLetterFails)
 }
 
 /// Explains the group's lag in a partition. Returns `None` if there is no lag, or if the waiting record is
@@ -78,22 +78,27 @@ fn of_lag(group: &GroupLag, position: &Position<'_>, log: &ProbeResult) -> Optio
     match position.lag() {
         Some(0) => return None,
         _ if group.members == 0 => return Some(Cause::NoMembers),
-        _ if group.has_assignment() && !position.place.is_assigned => return Some(Cause::Unassigned),
+        _ if group.has_assignment() && !position.group_position.is_assigned => {
+            return Some(Cause::Unassigned);
+        }
         None => return Some(Cause::NoOffset),
         Some(_) => {}
     }
     let age = position.age();
-    let motion = position.place.motion;
+    let motion = position.group_position.motion;
     let is_late = age.is_old() || (!age.is_exact && motion == OffsetMovement::Still);
-    let reads_committed = position.queue.is_none_or(|queue| queue.open_transaction_offset.is_some());
+    let reads_committed = position
+        .share_partition
+        .is_none_or(|share_partition| share_partition.open_transaction_offset.is_some());
     // Timestamps can be old although the records are new, so a group whose offset moves never counts as
     // stalled.
-    let stands = is_late && motion != OffsetMovement::Moves;
-    if stands && reads_committed && position.waiting() == Some(log.stable) {
+    let is_stalled = is_late && motion != OffsetMovement::Moves;
+    if is_stalled && reads_committed && position.waiting_offset() == Some(log.stable) {
         return Some(Cause::Transaction);
     }
-    let of_queue = position.queue.and_then(|queue| of_queue(queue, stands));
-    of_queue.or(match motion {
+    let share_cause =
+        position.share_partition.and_then(|share_partition| of_share_partition(share_partition, is_stalled));
+    share_cause.or(match motion {
         _ if age.is_young() => None,
         OffsetMovement::Moves => Some(Cause::Backlog),
         OffsetMovement::Still => Some(Cause::Stuck),
@@ -103,14 +108,19 @@ fn of_lag(group: &GroupLag, position: &Position<'_>, log: &ProbeResult) -> Optio
 }
 
 /// Returns the cause that is specific to a share partition. A busy one often reaches its limits and has keys
-/// that wait, so these normally count as causes only if its start offset is stalled (`stands`).
-fn of_queue(queue: &SharePartitionReport, stands: bool) -> Option<Cause> {
-    let is_jammed = matches!(queue.full, Some(QueueLimit::Waiting | QueueLimit::Memory)) && queue.held == 0;
-    if is_jammed || (stands && queue.full.is_some()) {
+/// that wait, so these normally count as causes only if its start offset is stalled (`is_stalled`).
+fn of_share_partition(share_partition: &SharePartitionReport, is_stalled: bool) -> Option<Cause> {
+    let is_jammed =
+        matches!(share_partition.full, Some(SharePartitionLimit::Waiting | SharePartitionLimit::Memory))
+            && share_partition.held == 0;
+    if is_jammed || (is_stalled && share_partition.full.is_some()) {
         Some(Cause::QueueFull)
-    } else if queue.blocking_key.is_some_and(|key| key.has_failed || (stands && queue.held > 0)) {
+    } else if share_partition
+        .blocking_key
+        .is_some_and(|key| key.has_failed || (is_stalled && share_partition.held > 0))
+    {
         Some(Cause::BlockedKey)
     } else {
-        (queue.waiting_for_retry > 0).then_some(Cause::BackOff)
+        (share_partition.waiting_for_retry > 0).then_some(Cause::BackOff)
     }
 }

@@ -1,7 +1,7 @@
 //! The severity, the evidence and the remedy of each cause.
 
 use ottla_report::{
-    GroupLag, QueueLimit, RESEND_PREFIX, SharePartitionReport,
+    GroupLag, RESEND_PREFIX, SharePartitionLimit, SharePartitionReport,
     progress::{NextRecord, OffsetMovement, ProbeResult},
 };
 use ottla_types::TopicPartition;
@@ -17,11 +17,11 @@ use crate::{
 /// The data about one partition from which a finding is worded. Fields that the cause does not need may be
 /// empty.
 struct Evidence<'a> {
-    at: TopicPartition,
+    partition: TopicPartition,
     position: &'a Position<'a>,
     group: &'a GroupLag,
     log: ProbeResult,
-    queue: &'a SharePartitionReport,
+    share_partition: &'a SharePartitionReport,
 }
 
 /// Returns the finding for a cause, with the partition of `position` as its evidence.
@@ -31,10 +31,10 @@ pub(super) fn finding(
     group: &GroupLag,
     snapshot: &ClusterSnapshot,
 ) -> Finding {
-    let no_queue = SharePartitionReport::default();
-    let queue = position.queue.unwrap_or(&no_queue);
+    let empty_report = SharePartitionReport::default();
+    let share_partition = position.share_partition.unwrap_or(&empty_report);
     let log = position.log.copied().unwrap_or_default();
-    let evidence = Evidence { at: position.at(), position, group, log, queue };
+    let evidence = Evidence { partition: position.partition(), position, group, log, share_partition };
     match cause {
         Cause::NoLeader => evidence.no_leader(),
         Cause::SilentLeader => evidence.silent_leader(),
@@ -63,7 +63,10 @@ impl Evidence<'_> {
     /// Makes inspecting the waiting record the finding's suggested action.
     fn with_record(&self, finding: Finding) -> Finding {
         Finding {
-            step: self.position.waiting().map(|offset| SuggestedAction::Record(self.at.clone(), offset)),
+            action: self
+                .position
+                .waiting_offset()
+                .map(|offset| SuggestedAction::Record(self.partition.clone(), offset)),
             ..finding
         }
     }
@@ -78,53 +81,61 @@ impl Evidence<'_> {
     fn lag(&self) -> String {
         let records = self.position.lag().map_or("unknown".into(), |lag| count(lag, "record"));
         match self.position.age() {
-            age if age.ms >= 1000 => format!("Its lag in {} is {records}, or {age}.", self.at),
-            _ => format!("Its lag in {} is {records}.", self.at),
+            age if age.ms >= 1000 => format!("Its lag in {} is {records}, or {age}.", self.partition),
+            _ => format!("Its lag in {} is {records}.", self.partition),
         }
     }
 
     fn no_leader(&self) -> Finding {
-        Finding::new(Critical, "no leader", format!("No leader answers for {}.", self.at))
+        Finding::new(Critical, "no leader", format!("No leader answers for {}.", self.partition))
             .remedy("The group cannot read there. Start a broker with an in-sync replica.")
     }
 
     fn silent_leader(&self) -> Finding {
-        let evidence = format!("No leader answers for {}, so the lag there is unknown.", self.at);
+        let evidence = format!("No leader answers for {}, so the lag there is unknown.", self.partition);
         Finding::new(Unknown, "lag unknown", evidence)
-            .remedy(&format!("If this persists, check broker {}.", self.position.place.leader))
+            .remedy(&format!("If this persists, check broker {}.", self.position.group_position.leader))
     }
 
     fn not_replicated(&self) -> Finding {
         let records = count(self.log.stalled, "record");
         let evidence =
-            format!("{} is below min.insync.replicas, and hides {records} from consumers.", self.at);
+            format!("{} is below min.insync.replicas, and hides {records} from consumers.", self.partition);
         Finding::new(Critical, "not replicated", evidence)
             .remedy("Start the brokers of the missing replicas.")
     }
 
     fn state_fails(&self) -> Finding {
-        let verb = if self.queue.load_error.is_some() { "load" } else { "store" };
-        let error =
-            self.queue.load_error.as_deref().or(self.queue.write_error.as_deref()).unwrap_or_default();
-        Finding::new(Critical, "state fails", format!("The queue cannot {verb} its state for {}.", self.at))
-            .remedy(&format!("{} Check the partitions of __share_group_state.", sentence(error)))
+        let verb = if self.share_partition.load_error.is_some() { "load" } else { "store" };
+        let error = self
+            .share_partition
+            .load_error
+            .as_deref()
+            .or(self.share_partition.write_error.as_deref())
+            .unwrap_or_default();
+        Finding::new(
+            Critical,
+            "state fails",
+            format!("The queue cannot {verb} its state for {}.", self.partition),
+        )
+        .remedy(&format!("{} Check the partitions of __share_group_state.", sentence(error)))
     }
 
     fn dead_letter_fails(&self) -> Finding {
-        let letters = count(self.queue.waiting_for_dead_letter, "dead letter");
+        let letters = count(self.share_partition.waiting_for_dead_letter, "dead letter");
         Finding::new(
             Critical,
             "dead letter fails",
-            format!("The queue cannot write {letters} of {}.", self.at),
+            format!("The queue cannot write {letters} of {}.", self.partition),
         )
-        .remedy(&sentence(self.queue.dead_letter_error.as_deref().unwrap_or_default()))
+        .remedy(&sentence(self.share_partition.dead_letter_error.as_deref().unwrap_or_default()))
     }
 
     fn beyond_end(&self) -> Finding {
-        let offset = number(self.position.place.offset);
+        let offset = number(self.position.group_position.offset);
         let evidence = format!(
             "The group is at offset {offset} of {}, which ends at {}.",
-            self.at,
+            self.partition,
             number(self.log.end)
         );
         Finding::new(Warning, "beyond the end", evidence)
@@ -132,11 +143,12 @@ impl Evidence<'_> {
     }
 
     fn records_lost(&self) -> Finding {
-        let lost = number(self.log.start - self.position.place.offset);
+        let lost = number(self.log.start - self.position.group_position.offset);
         let evidence =
-            format!("Up to {lost} records of {} were deleted before the group read them.", self.at);
+            format!("Up to {lost} records of {} were deleted before the group read them.", self.partition);
         // Kafka Streams commits and then purges, and both can happen between two requests of the diagnosis.
-        let keeps_up = self.position.place.motion == OffsetMovement::Moves && self.position.age().is_young();
+        let keeps_up =
+            self.position.group_position.motion == OffsetMovement::Moves && self.position.age().is_young();
         Finding::new(
             if self.group.members > 0 && !keeps_up { Warning } else { Note },
             "records deleted",
@@ -158,21 +170,21 @@ impl Evidence<'_> {
         let evidence =
             format!("The group waits at offset {offset} for an open transaction{owner}. {}", self.lag());
         Finding::new(Warning, "open transaction", evidence)
-            .remedy(match self.position.place.motion {
+            .remedy(match self.position.group_position.motion {
                 OffsetMovement::Still => {
                     "Members with read_committed cannot pass it. Let its producer end it, or abort it."
                 }
                 // A new transaction can have old timestamps.
                 _ => "Members with read_committed cannot pass it. If it stays open, check its producer.",
             })
-            .step(SuggestedAction::Transactions)
+            .action(SuggestedAction::Transactions)
     }
 
     fn unassigned(&self) -> Finding {
         Finding::new(
             self.unless_new(Warning),
             "unassigned",
-            format!("No member has {}, although it has records.", self.at),
+            format!("No member has {}, although it has records.", self.partition),
         )
         .remedy(
             "Clients find new partitions within metadata.max.age.ms. If this persists, check their assignor.",
@@ -180,64 +192,70 @@ impl Evidence<'_> {
     }
 
     fn queue_full(&self) -> Finding {
-        let (limit, remedy) = match self.queue.full {
-            Some(QueueLimit::Span) => (
+        let (limit, remedy) = match self.share_partition.full {
+            Some(SharePartitionLimit::Span) => (
                 "its oldest open record is share.partition.max.record.locks offsets back",
                 "Let a member finish that record, or set ottla.share.count.open.records.enable=true.",
             ),
-            Some(QueueLimit::Locks) | None => (
+            Some(SharePartitionLimit::Locks) | None => (
                 "share.partition.max.record.locks records are open",
                 "Check why the members do not acknowledge them. If they are only slow, raise that limit.",
             ),
-            Some(QueueLimit::Waiting) => (
+            Some(SharePartitionLimit::Waiting) => (
                 "too many wait for a retry or for their key",
                 "Fix the failing jobs, or let members reject them.",
             ),
-            Some(QueueLimit::Memory) => (
+            Some(SharePartitionLimit::Memory) => (
                 "the broker's memory for waiting records is used up",
                 "Fix the failing jobs of its queues, or give the broker more memory.",
             ),
         };
-        let evidence = format!("The queue delivers no further records of {}, because {limit}.", self.at);
+        let evidence =
+            format!("The queue delivers no further records of {}, because {limit}.", self.partition);
         self.with_record(Finding::new(Warning, "queue full", evidence).remedy(remedy))
     }
 
     fn blocked_key(&self) -> Finding {
-        let key = self.queue.blocking_key.unwrap_or_default();
+        let key = self.share_partition.blocking_key.unwrap_or_default();
         let evidence = format!(
             "The record at offset {} of {} {}, and holds back {} with its key.",
             number(key.offset),
-            self.at,
+            self.partition,
             if key.has_failed { "has failed" } else { "is not finished" },
             count(key.waiting, "record"),
         );
         Finding::new(if self.position.age().is_old() { Warning } else { Note }, "blocked key", evidence)
             .remedy("They follow when a member accepts or rejects it. More members do not help.")
-            .step(SuggestedAction::Record(self.at.clone(), key.offset))
+            .action(SuggestedAction::Record(self.partition.clone(), key.offset))
     }
 
     fn back_off(&self) -> Finding {
-        let records = count(self.queue.waiting_for_retry, "failed record");
+        let records = count(self.share_partition.waiting_for_retry, "failed record");
         let evidence = format!("The queue delays the next attempt for {records}. {}", self.lag());
-        let severity = if self.position.place.motion == OffsetMovement::Still { Warning } else { Note };
+        let severity =
+            if self.position.group_position.motion == OffsetMovement::Still { Warning } else { Note };
         let remedy = "The members' logs may tell why jobs fail, and why the oldest one is not finished.";
         self.with_record(Finding::new(severity, "back-off", evidence).remedy(remedy))
     }
 
     fn stuck(&self) -> Finding {
-        let offset = number(self.position.place.offset);
+        let offset = number(self.position.group_position.offset);
         let evidence = format!(
             "The group has been stuck at offset {offset} for over {}. {}",
             duration(LAG_THRESHOLD_MS),
             self.lag()
         );
-        self.with_record(Finding::new(Warning, "stuck", evidence).remedy(match self.position.queue {
-            Some(queue) if queue.held == 0 => "No member holds a record there. Check that the members poll.",
-            Some(_) => "Members hold records there. Check why they do not acknowledge the oldest one.",
-            None => {
-                "Its member fails at that record, has paused, or does not commit. Check the member's log."
-            }
-        }))
+        self.with_record(Finding::new(Warning, "stuck", evidence).remedy(
+            match self.position.share_partition {
+                Some(share_partition) if share_partition.held == 0 => {
+                    "No member holds a record there. Check that the members poll."
+                }
+                Some(_) => "Members hold records there. Check why they do not acknowledge the oldest one.",
+                None => {
+                    "Its member fails at that record, has paused, or does not commit. Check the member's log."
+                }
+            },
+        ))
     }
 
     fn behind(&self) -> Finding {
@@ -252,9 +270,11 @@ impl Evidence<'_> {
 
     fn no_offset(&self) -> Finding {
         let records = count(self.log.end.saturating_sub(self.log.start), "record");
-        let evidence =
-            format!("The group has no offset in {}, so its lag there is unknown: up to {records}.", self.at);
-        self.with_record(Finding::new(self.unless_new(Unknown), "no offset", evidence).remedy(match self.group.is_queue() {
+        let evidence = format!(
+            "The group has no offset in {}, so its lag there is unknown: up to {records}.",
+            self.partition
+        );
+        self.with_record(Finding::new(self.unless_new(Unknown), "no offset", evidence).remedy(match self.group.is_share_group() {
             true => "The first fetch sets it. Check that the members poll.",
             false => {
                 "Its member may fail at the first record: check its log. If it began at the end, let it commit once."
@@ -270,28 +290,30 @@ impl Evidence<'_> {
     }
 
     fn no_members(&self) -> Finding {
-        if let Some(queue) = self.group.id.strip_prefix(RESEND_PREFIX) {
-            let evidence = format!("The group only remembers which dead letters of {queue} were sent again.");
+        if let Some(share_group) = self.group.id.strip_prefix(RESEND_PREFIX) {
+            let evidence =
+                format!("The group only remembers which dead letters of {share_group} were sent again.");
             return Finding::new(Note, "no members", evidence);
         }
-        let is_missed = !self.position.age().is_young() && (self.group.is_queue() || self.group.grows);
+        let is_missed = !self.position.age().is_young() && (self.group.is_share_group() || self.group.grows);
         let evidence = format!("The group has no members. {}", self.lag());
         let finding = Finding::new(if is_missed { Warning } else { Note }, "no members", evidence);
-        self.with_record(finding.remedy(match self.group.is_queue() {
+        self.with_record(finding.remedy(match self.group.is_share_group() {
             true => "Start its workers. If it is out of use, delete it.",
             false => "Start its consumers, unless they assign partitions themselves. If it is out of use, delete it.",
         }))
     }
 
     fn not_loaded(&self) -> Finding {
-        let evidence = format!("The leader of {} has not reported the queue's state.", self.at);
+        let evidence = format!("The leader of {} has not reported the queue's state.", self.partition);
         Finding::new(Unknown, "not loaded", evidence).remedy(
             "That takes up to a minute after a reset or an election. If it persists, check the leader's log.",
         )
     }
 
     fn left_topic(&self) -> Finding {
-        let evidence = format!("No member of the group reads {} any more. {}", self.at.topic, self.lag());
+        let evidence =
+            format!("No member of the group reads {} any more. {}", self.partition.topic, self.lag());
         Finding::new(Note, "topic left", evidence)
             .remedy("If that is intended, delete the group's offsets there.")
     }

@@ -50,45 +50,50 @@ pub struct Position<'a> {
     /// Name of the topic.
     pub topic: &'a str,
     /// The group's offset and assignment. In a share group, the offset is the first one that is not finished.
-    pub place: GroupPosition,
+    pub group_position: GroupPosition,
     /// The state of the log at that offset. `None` if no leader has responded.
     pub log: Option<&'a ProbeResult>,
     /// The state of a share partition.
-    pub queue: Option<&'a SharePartitionReport>,
+    pub share_partition: Option<&'a SharePartitionReport>,
     /// True if a member has any partition of the topic.
     pub(super) is_topic_read: bool,
-    /// True if no leader has reported the share partition, so that `queue` has only the start offset and lag
-    /// that the share coordinator has stored.
+    /// True if no leader has reported the share partition, so that `share_partition` has only the start
+    /// offset and lag that the share coordinator has stored.
     pub(super) is_stored: bool,
 }
 
 impl Position<'_> {
     /// Returns the partition.
     #[must_use]
-    pub fn at(&self) -> TopicPartition {
-        TopicPartition::new(self.topic, self.place.partition)
+    pub fn partition(&self) -> TopicPartition {
+        TopicPartition::new(self.topic, self.group_position.partition)
     }
 
     /// Returns the offset of the first record that the group has not finished.
     #[must_use]
-    pub fn waiting(&self) -> Option<i64> {
+    pub fn waiting_offset(&self) -> Option<i64> {
         let log = self.log?;
-        let first = self.place.offset.max(log.start);
+        let first = self.group_position.offset.max(log.start);
         match log.next {
             // A share group with `read_uncommitted` also receives aborted records.
-            NextRecord::Nothing => self.queue.is_some_and(|queue| queue.open > 0).then_some(first),
+            NextRecord::Nothing => {
+                self.share_partition.is_some_and(|share_partition| share_partition.open > 0).then_some(first)
+            }
             NextRecord::Record { offset, .. } => Some(offset),
             NextRecord::Unknown | NextRecord::Tiered(_) => Some(first),
         }
     }
 
-    /// Returns the number of offsets from the [`waiting`](Self::waiting) record on. `None` if it is unknown.
+    /// Returns the number of offsets from the [`waiting_offset`](Self::waiting_offset) record on. `None` if
+    /// it is unknown.
     #[must_use]
     pub fn lag(&self) -> Option<i64> {
         let end = self.log?.end;
-        let Some(waiting) = self.waiting() else { return Some(0) };
-        let lag = end.saturating_sub(waiting).min(self.queue.map_or(i64::MAX, |queue| queue.lag));
-        (self.place.offset >= 0).then_some(lag.max(0))
+        let Some(waiting) = self.waiting_offset() else { return Some(0) };
+        let lag = end
+            .saturating_sub(waiting)
+            .min(self.share_partition.map_or(i64::MAX, |share_partition| share_partition.lag));
+        (self.group_position.offset >= 0).then_some(lag.max(0))
     }
 
     /// True if the waiting record is younger than [`LAG_THRESHOLD_MS`], even if the group has no offset.

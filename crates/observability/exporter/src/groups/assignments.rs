@@ -42,7 +42,7 @@ impl Assignment {
     }
 
     /// Adds the subscribed topics that exist, if no member has a partition yet.
-    fn expect<'a>(&mut self, image: &Image, subscribed: impl Iterator<Item = &'a Arc<str>>) {
+    fn add_subscribed<'a>(&mut self, image: &Image, subscribed: impl Iterator<Item = &'a Arc<str>>) {
         if self.topics.is_empty() {
             let existing = subscribed.filter_map(|name| image.topic(name));
             self.topics.extend(existing.map(|topic| (topic.name.clone(), HashSet::new())));
@@ -54,10 +54,15 @@ impl Assignment {
     fn assign_tasks(&mut self, image: &Image, described: &DescribedStreamsGroup) {
         let tasks = described.group.members.iter().flat_map(|member| member.current.assigned.keys());
         for task in tasks.filter(|task| task.role == Role::Active) {
-            let part = described.topology.as_ref().and_then(|it| it.subtopologies.get(&task.subtopology));
-            let Some(part) = part else { continue };
-            let own = part.repartition_source_topics.iter().map(|topic| &topic.name);
-            part.source_topics.iter().chain(own).for_each(|topic| self.assign(image, topic, task.partition));
+            let subtopology =
+                described.topology.as_ref().and_then(|it| it.subtopologies.get(&task.subtopology));
+            let Some(subtopology) = subtopology else { continue };
+            let own = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+            subtopology
+                .source_topics
+                .iter()
+                .chain(own)
+                .for_each(|topic| self.assign(image, topic, task.partition));
         }
     }
 }
@@ -68,41 +73,43 @@ pub(super) fn is_opaque(group: &ListedGroup) -> bool {
 }
 
 /// Returns the assignment of a group. `None` if the coordinator cannot provide it.
-pub(super) async fn ask(broker: &Broker, image: &Image, group: &ListedGroup) -> Option<Assignment> {
+pub(super) async fn fetch(broker: &Broker, image: &Image, group: &ListedGroup) -> Option<Assignment> {
     let id = &group.group_id;
     let groups = &broker.groups;
-    let mut found = Assignment::default();
+    let mut assignment = Assignment::default();
     match group.group_type {
         _ if group.members == 0 || is_opaque(group) => {}
         GroupType::Classic => {
             let described = groups.submit(id, DescribeGroup(id.clone())).outcome().await.ok()?.ok()?;
             let assigned = described.members.into_iter().flat_map(|it| ottla_client::assigned(it.assignment));
-            assigned.for_each(|at| found.assign(image, &at.topic, at.partition));
+            assigned.for_each(|at| assignment.assign(image, &at.topic, at.partition));
         }
         GroupType::Consumer => {
             let described =
                 groups.submit(id, DescribeConsumerGroup(id.clone())).outcome().await.ok()?.ok()?;
-            found.assign_ids(image, described.group.members.iter().flat_map(|it| it.current.assigned.keys()));
-            found.expect(
+            assignment
+                .assign_ids(image, described.group.members.iter().flat_map(|it| it.current.assigned.keys()));
+            assignment.add_subscribed(
                 image,
-                described.group.members.iter().flat_map(|it| it.profile.details.topics.iter()),
+                described.group.members.iter().flat_map(|it| it.metadata.details.topics.iter()),
             );
         }
         GroupType::Share => {
             let described = groups.submit(id, DescribeShareGroup(id.clone())).outcome().await.ok()?.ok()?;
-            found.assign_ids(image, described.members.iter().flat_map(|it| it.current.assigned.keys()));
-            found.expect(image, described.members.iter().flat_map(|it| it.profile.details.iter()));
+            assignment.assign_ids(image, described.members.iter().flat_map(|it| it.current.assigned.keys()));
+            assignment
+                .add_subscribed(image, described.members.iter().flat_map(|it| it.metadata.details.iter()));
         }
         GroupType::Streams => {
             let described = groups.submit(id, DescribeStreamsGroup(id.clone())).outcome().await.ok()?.ok()?;
-            found.assign_tasks(image, &described);
+            assignment.assign_tasks(image, &described);
         }
     }
     if group.group_type == GroupType::Share {
         let topics = groups.submit(id, InitializedPartitions(id.clone())).outcome().await.ok()?;
         for topic in topics.into_values() {
-            found.topics.entry(topic.name).or_default();
+            assignment.topics.entry(topic.name).or_default();
         }
     }
-    Some(found)
+    Some(assignment)
 }

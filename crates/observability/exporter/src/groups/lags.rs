@@ -31,73 +31,76 @@ impl Group {
     }
 }
 
-/// Chooses the level of detail for each group, up to `wanted` and within `room` bytes. Topic detail has
-/// priority over partition detail, groups with members over empty ones, and small groups over large ones, so
-/// that the choice rarely changes between two scrapes.
-fn choose(groups: &[Arc<Group>], wanted: Detail, mut room: usize) -> Vec<GroupDetail<'_>> {
-    let mut shown: Vec<_> =
+/// Chooses the level of detail for each group, up to `max_detail` and within `bytes_left` bytes. Topic detail
+/// has priority over partition detail, groups with members over empty ones, and small groups over large ones,
+/// so that the choice rarely changes between two scrapes.
+fn choose(groups: &[Arc<Group>], max_detail: Detail, mut bytes_left: usize) -> Vec<GroupDetail<'_>> {
+    let mut details: Vec<_> =
         groups.iter().map(|group| GroupDetail { group, detail: Detail::Broker }).collect();
     let rank = |group: &Group| (group.listed.members == 0, group.offset_count());
     let mut order: Vec<_> = groups.iter().map(|group| rank(group)).zip(0..groups.len()).collect();
     order.sort_unstable();
     for (from, to) in [(Detail::Broker, Detail::Topic), (Detail::Topic, Detail::Partition)] {
         for &(_, at) in &order {
-            let one = &mut shown[at];
-            if to <= wanted
+            let one = &mut details[at];
+            if to <= max_detail
                 && one.detail == from
-                && let Some(rest) = room.checked_sub(one.group.bytes_of(to))
+                && let Some(rest) = bytes_left.checked_sub(one.group.bytes_of(to))
             {
                 one.detail = to;
-                room = rest;
+                bytes_left = rest;
             }
         }
     }
-    shown
+    details
 }
 
 /// Returns the groups that have at least this detail.
-fn with<'a>(shown: &'a [GroupDetail<'_>], detail: Detail) -> impl Iterator<Item = &'a Group> {
-    shown.iter().filter(move |one| one.detail >= detail).map(|one| one.group)
+fn with_detail<'a>(details: &'a [GroupDetail<'_>], detail: Detail) -> impl Iterator<Item = &'a Group> {
+    details.iter().filter(move |one| one.detail >= detail).map(|one| one.group)
 }
 
 /// Returns the topics of these groups, with their labels.
-fn topics<'a>(shown: &'a [GroupDetail<'_>], detail: Detail) -> impl Iterator<Item = (Labels, &'a Topic)> {
+fn topics<'a>(details: &'a [GroupDetail<'_>], detail: Detail) -> impl Iterator<Item = (Labels, &'a Topic)> {
     let of_group =
         |group: &'a Group| group.topics.iter().map(move |it| (group.labels().with("topic", &it.name), it));
-    with(shown, detail).flat_map(of_group)
+    with_detail(details, detail).flat_map(of_group)
 }
 
 impl Groups {
     /// Writes the total lag of all groups, and up to `max_bytes` of further lines.
-    pub(super) fn write_lags(&self, text: &mut MetricsWriter, wanted: Detail, max_bytes: usize) {
-        let shown = choose(&self.groups, wanted, max_bytes);
+    pub(super) fn write_lags(&self, text: &mut MetricsWriter, max_detail: Detail, max_bytes: usize) {
+        let details = choose(&self.groups, max_detail, max_bytes);
         let help = "Groups without this detail, because of ottla.metrics.groups.max.bytes";
         let mut omitted = text.gauge("ottla_metrics_omitted_groups", help);
         for (name, level) in [("topic", Detail::Topic), ("partition", Detail::Partition)] {
-            if level <= wanted {
-                omitted.sample(&Labels::new(&[("detail", &name)]), shown.len() - with(&shown, level).count());
+            if level <= max_detail {
+                omitted.sample(
+                    &Labels::new(&[("detail", &name)]),
+                    details.len() - with_detail(&details, level).count(),
+                );
             }
         }
-        self.write_groups(text, &shown);
-        self.write_topics(text, &shown);
-        self.write_partitions(text, &shown);
+        self.write_groups(text, &details);
+        self.write_topics(text, &details);
+        self.write_partitions(text, &details);
     }
 
-    fn write_groups(&self, text: &mut MetricsWriter, shown: &[GroupDetail<'_>]) {
+    fn write_groups(&self, text: &mut MetricsWriter, details: &[GroupDetail<'_>]) {
         let mut lags = text.gauge("ottla_group_lag", "Records of all topics that the group can still read");
         for group in &self.groups {
-            let known = group.topics.iter().filter_map(|topic| self.lag(topic, Lag::Waiting));
-            if let Some(lag) = known.reduce(i64::saturating_add) {
+            let topic_lags = group.topics.iter().filter_map(|topic| self.lag(topic, Lag::Waiting));
+            if let Some(lag) = topic_lags.reduce(i64::saturating_add) {
                 lags.sample(&group.labels(), lag);
             }
         }
         let mut members = text.gauge("kafka_consumergroup_members", "Members of a consumer group");
-        for group in with(shown, Detail::Topic) {
+        for group in with_detail(details, Detail::Topic) {
             members.sample(&group.labels(), group.listed.members);
         }
         let mut rebalancing =
             text.gauge("ottla_group_rebalancing", "1 if a group has members and is not stable");
-        for GroupDetail { group, detail } in shown {
+        for GroupDetail { group, detail } in details {
             let is_rebalancing = !matches!(group.listed.state, "Stable" | "Empty");
             // A value of 1 is written at any level of detail, because alerts depend on it.
             if is_rebalancing || *detail >= Detail::Topic {
@@ -106,32 +109,32 @@ impl Groups {
         }
     }
 
-    fn write_topics(&self, text: &mut MetricsWriter, shown: &[GroupDetail<'_>]) {
+    fn write_topics(&self, text: &mut MetricsWriter, details: &[GroupDetail<'_>]) {
         let mut sums =
             text.gauge("kafka_consumergroup_current_offset_sum", "Committed offsets of a topic, added up");
-        for (labels, topic) in topics(shown, Detail::Topic) {
+        for (labels, topic) in topics(details, Detail::Topic) {
             let offsets = self.offsets(topic, Lag::Offsets).map(|(_, offset, _)| offset);
             sums.sample(&labels, offsets.fold(0, i64::saturating_add));
         }
         let mut sums =
             text.gauge("kafka_consumergroup_lag_sum", "Records of a topic after the committed offsets");
-        for (labels, topic) in topics(shown, Detail::Topic) {
+        for (labels, topic) in topics(details, Detail::Topic) {
             if let Some(lag) = self.lag(topic, Lag::Offsets) {
                 sums.sample(&labels, lag);
             }
         }
     }
 
-    fn write_partitions(&self, text: &mut MetricsWriter, shown: &[GroupDetail<'_>]) {
+    fn write_partitions(&self, text: &mut MetricsWriter, details: &[GroupDetail<'_>]) {
         let mut offsets = text.gauge("kafka_consumergroup_current_offset", "Committed offset of a partition");
-        for (labels, topic) in topics(shown, Detail::Partition) {
+        for (labels, topic) in topics(details, Detail::Partition) {
             for (partition, offset, _) in self.offsets(topic, Lag::Offsets) {
                 offsets.sample(&labels.clone().with("partition", partition), offset);
             }
         }
         let mut lags =
             text.gauge("kafka_consumergroup_lag", "Records after the committed offset of a partition");
-        for (labels, topic) in topics(shown, Detail::Partition) {
+        for (labels, topic) in topics(details, Detail::Partition) {
             for (partition, _, lag) in self.offsets(topic, Lag::Offsets) {
                 if let Some(lag) = lag {
                     lags.sample(&labels.clone().with("partition", partition), lag);

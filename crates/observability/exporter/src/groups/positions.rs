@@ -19,47 +19,51 @@ use crate::{Broker, report::is_below_minimum};
 
 /// Maximum number of group positions in a report, which is divided among up to four brokers. Further groups
 /// are reported as unknown.
-const MAX_PLACES: usize = 100_000;
+const MAX_POSITIONS: usize = 100_000;
 
 impl Groups {
     /// Adds the per-partition offsets and assignments to the groups of a report, which must come from
-    /// [`lags`](Self::lags). If they exceed this broker's share of [`MAX_PLACES`], groups with members have
-    /// priority.
+    /// [`lags`](Self::lags). If they exceed this broker's share of [`MAX_POSITIONS`], groups with members
+    /// have priority.
     pub(crate) async fn add_positions(&self, report: &mut Report, broker: &Broker) {
         let image = broker.replicas.image();
-        let mut asked = Vec::with_capacity(self.groups.len());
+        let mut pending = Vec::with_capacity(self.groups.len());
         for group in &self.groups {
-            asked.push(timeout(TIMEOUT, assignments::ask(broker, &image, &group.listed)));
+            pending.push(timeout(TIMEOUT, assignments::fetch(broker, &image, &group.listed)));
         }
-        let answers = join_all(asked).await.into_iter().map(|answer| answer.ok().flatten());
-        let all = self.groups.iter().zip(&mut report.groups).zip(answers);
+        let responses = join_all(pending).await.into_iter().map(|response| response.ok().flatten());
+        let all = self.groups.iter().zip(&mut report.groups).zip(responses);
         let (active, idle): (Vec<_>, Vec<_>) = all.partition(|((group, _), _)| group.listed.members > 0);
         let brokers = if self.groups.len() > 1 { image.alive_brokers().count() } else { 1 };
-        let mut room = MAX_PLACES / brokers.clamp(1, 4);
+        let mut positions_left = MAX_POSITIONS / brokers.clamp(1, 4);
         block_in_place_if(offset_count(&self.groups) + image.topics.partition_count() > MANY_OFFSETS, || {
-            for ((group, shown), assignment) in active.into_iter().chain(idle) {
-                let home = TopicPartition::new(OFFSETS_TOPIC, broker.groups.partition_of(&shown.id));
-                shown.cannot_commit =
-                    broker.replicas.by_name(&home).is_some_and(|it| is_below_minimum(&image, &it));
-                shown.is_opaque = assignments::is_opaque(&group.listed);
-                shown.lacks_assignment = assignment.is_none();
+            for ((group, reported), assignment) in active.into_iter().chain(idle) {
+                let offsets_partition =
+                    TopicPartition::new(OFFSETS_TOPIC, broker.groups.partition_of(&reported.id));
+                reported.cannot_commit = broker
+                    .replicas
+                    .by_name(&offsets_partition)
+                    .is_some_and(|it| is_below_minimum(&image, &it));
+                reported.is_opaque = assignments::is_opaque(&group.listed);
+                reported.lacks_assignment = assignment.is_none();
                 let assignment = assignment.unwrap_or_default();
                 // A group only notices a new topic at its next heartbeat, and a share group always reports
                 // itself as stable.
-                if assignment.is_due && shown.state == "Stable" {
-                    shown.state = "Assigning".to_owned();
+                if assignment.is_due && reported.state == "Stable" {
+                    reported.state = "Assigning".to_owned();
                 }
-                match room.checked_sub(place_count(group, &assignment, &image)) {
+                match positions_left.checked_sub(position_count(group, &assignment, &image)) {
                     Some(rest) => {
-                        room = rest;
-                        shown.positions = positions(group, &assignment, &image);
+                        positions_left = rest;
+                        reported.positions = positions(group, &assignment, &image);
                     }
-                    None => shown.lacks_assignment = true,
+                    None => reported.lacks_assignment = true,
                 }
             }
         });
-        let homes = image.topic(OFFSETS_TOPIC);
-        report.lacks_coordinator = homes.is_some_and(|topic| topic.iter().any(|(_, it)| !it.has_leader()));
+        let offsets_topic = image.topic(OFFSETS_TOPIC);
+        report.lacks_coordinator =
+            offsets_topic.is_some_and(|topic| topic.iter().any(|(_, it)| !it.has_leader()));
     }
 
     /// Returns the groups with an offset in a partition for which no leader has answered.
@@ -71,19 +75,19 @@ impl Groups {
                 |index| self.starts.contains_key(&TopicPartition::new(topic.name.clone(), index));
             self.offsets(topic, Lag::Waiting).any(|(index, _, lag)| lag.is_none() || !has_answered(index))
         };
-        let found = self.groups.iter().filter(|group| group.topics.iter().any(is_unknown));
+        let groups = self.groups.iter().filter(|group| group.topics.iter().any(is_unknown));
         block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
-            found.map(|group| group.listed.group_id.to_string()).collect()
+            groups.map(|group| group.listed.group_id.to_string()).collect()
         })
     }
 
-    /// Records the offsets of all groups that have members in `motions`.
-    pub(crate) fn record_offsets(&self, motions: &mut OffsetTracker, now: Duration) {
+    /// Records the offsets of all groups that have members in `tracker`.
+    pub(crate) fn record_offsets(&self, tracker: &mut OffsetTracker, now: Duration) {
         block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
             for group in self.groups.iter().filter(|group| group.listed.members > 0) {
                 for topic in &group.topics {
                     for (partition, offset, lag) in self.offsets(topic, Lag::Waiting) {
-                        motions.note(
+                        tracker.record(
                             (&group.listed.group_id, &topic.name, partition),
                             offset,
                             lag > Some(0),
@@ -97,7 +101,7 @@ impl Groups {
 }
 
 /// Returns an upper bound on the number of positions that [`positions`] returns for a group.
-fn place_count(group: &Group, assignment: &Assignment, image: &Image) -> usize {
+fn position_count(group: &Group, assignment: &Assignment, image: &Image) -> usize {
     let read =
         assignment.topics.keys().filter_map(|name| image.topic(name)).map(|topic| topic.partitions.len());
     let others = group.topics.iter().filter(|topic| !assignment.topics.contains_key(&topic.name));
@@ -123,8 +127,8 @@ fn positions(group: &Group, assignment: &Assignment, image: &Image) -> Vec<(Stri
     }
     let of_topic = |(name, positions): (&str, BTreeMap<i32, GroupPosition>)| {
         let topic = image.topic(name)?;
-        let led = |(partition, place)| {
-            Some(GroupPosition { partition, leader: topic.partition(partition)?.leader, ..place })
+        let led = |(partition, position)| {
+            Some(GroupPosition { partition, leader: topic.partition(partition)?.leader, ..position })
         };
         Some((name.to_owned(), positions.into_iter().filter_map(led).collect()))
     };

@@ -23,7 +23,7 @@ pub(super) fn answer(
 ) -> Vec<Option<ProbeResult>> {
     let image = replicas.image();
     let deadline = clock.monotonic() + READ_TIME_LIMIT;
-    let mut looks = 0;
+    let mut reads = 0;
     let answer = |(topic, partition, offset): &Probe| {
         let replica = replicas.by_name(&TopicPartition::new(topic.as_str(), *partition))?;
         let view = replica.view();
@@ -37,9 +37,9 @@ pub(super) fn answer(
         let next = if from >= view.high_watermark {
             NextRecord::Nothing
         } else if replica.disk_state() < DiskState::Stalled
-            && (looks < MIN_READS || clock.monotonic() < deadline)
+            && (reads < MIN_READS || clock.monotonic() < deadline)
         {
-            looks += 1;
+            reads += 1;
             next_record(&replica, &view, from, clock.wall().0)
         } else {
             NextRecord::Unknown

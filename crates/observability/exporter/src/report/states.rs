@@ -12,7 +12,7 @@ use crate::liveness::BrokerLiveness;
 
 /// Adds the abnormal partitions of each topic, and each broker's numbers of replicas and leaders, to a
 /// report.
-pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &BrokerLiveness) {
+pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, liveness: &BrokerLiveness) {
     let image = replicas.image();
     let config = replicas.config();
     let all_racks = || image.brokers.values().map(|broker| &broker.rack);
@@ -32,16 +32,16 @@ pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &Brok
                 racks.extend(staying.filter_map(|id| image.broker(*id)).map(|broker| broker.rack.as_deref()));
             }
             let placement = Placement {
-                has_leader: !running.is_offline(partition),
+                has_leader: !liveness.is_offline(partition),
                 replicas: partition.replicas.len() - partition.adding_replicas_catching_up().count(),
-                in_sync: running.in_sync(partition),
+                in_sync: liveness.in_sync(partition),
                 is_moving: !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty(),
                 racks: &racks,
             };
             state.add(index, placement.conditions(&|| *minimum));
             for id in &partition.replicas {
-                let share = replica_counts.entry(*id).or_default();
-                *share = (share.0 + 1, share.1 + usize::from(*id == partition.leader));
+                let counts = replica_counts.entry(*id).or_default();
+                *counts = (counts.0 + 1, counts.1 + usize::from(*id == partition.leader));
             }
         }
         report.states.push(state);
@@ -66,6 +66,6 @@ fn has_throttle(image: &Image) -> bool {
 
 /// True if the replica's partition has too few in-sync replicas for its high watermark to advance.
 pub(crate) fn is_below_minimum(image: &Image, replica: &Replica) -> bool {
-    let known = image.partition(&replica.name().topic, replica.name().partition);
-    known.is_some_and(|it| it.isr.len() < replica.settings().min_insync_replicas.min(it.replicas.len()))
+    let partition = image.partition(&replica.name().topic, replica.name().partition);
+    partition.is_some_and(|it| it.isr.len() < replica.settings().min_insync_replicas.min(it.replicas.len()))
 }

@@ -25,7 +25,7 @@ type Field = guard::Field<Label>;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Label {
     name: &'static str,
-    meaning: ScalarType,
+    scalar_type: ScalarType,
 }
 
 /// How the bytes of a fixed-size value are interpreted.
@@ -44,12 +44,12 @@ pub(crate) enum ScalarType {
 /// Returns a field of a persisted record.
 pub(crate) const fn named(
     name: &'static str,
-    meaning: ScalarType,
+    scalar_type: ScalarType,
     kind: FieldType<Label>,
     from: i16,
     to: i16,
 ) -> Field {
-    Field::labelled(Label { name, meaning }, kind, from, to)
+    Field::labelled(Label { name, scalar_type }, kind, from, to)
 }
 
 /// A JSON value. [`Display`] writes it without spaces, as Kafka does.
@@ -123,7 +123,7 @@ pub fn read_value(name: &str, value: &Bytes) -> Result<(i16, Json), DecodeError>
 /// As [`MetadataRecord::decode`].
 pub fn read_metadata(frame: &Bytes) -> Result<(&'static str, i16, Json), DecodeError> {
     let mut body = frame.clone();
-    let (key, version) = MetadataRecord::read_head(&mut body)?;
+    let (key, version) = MetadataRecord::read_header(&mut body)?;
     let name = MetadataRecord::name_of(key).ok_or(DecodeError::UnknownKey(key))?;
     let json = read_from(name, version, &mut body)?;
     if body.is_empty() { Ok((name, version, json)) } else { Err(DecodeError::Trailing(body.len())) }
@@ -193,20 +193,20 @@ impl Reader {
                     Ok(Json::Null)
                 }
             }
-            kind => self.value(kind, field.label.meaning, nullable, buf),
+            kind => self.value(kind, field.label.scalar_type, nullable, buf),
         }
     }
 
     fn value(
         self,
         kind: FieldType<Label>,
-        meaning: ScalarType,
+        scalar_type: ScalarType,
         nullable: bool,
         buf: &mut Bytes,
     ) -> anyhow::Result<Json> {
         let flexible = self.flexible;
         Ok(match kind {
-            FieldType::Fixed(size) => number(size, meaning, buf)?,
+            FieldType::Fixed(size) => number(size, scalar_type, buf)?,
             FieldType::String => {
                 wire::get_nullable_string(buf, flexible, nullable)?.map_or(Json::Null, Json::Text)
             }
@@ -216,15 +216,15 @@ impl Reader {
             FieldType::Struct(_) if nullable && !wire::get_presence(buf, true)? => Json::Null,
             FieldType::Struct(shape) => self.structure(shape, buf)?,
             FieldType::Array(element) => {
-                let item = |buf: &mut Bytes| self.value(*element, meaning, false, buf);
+                let item = |buf: &mut Bytes| self.value(*element, scalar_type, false, buf);
                 wire::get_nullable_array(buf, flexible, nullable, item)?.map_or(Json::Null, Json::Array)
             }
         })
     }
 }
 
-fn number(size: u8, meaning: ScalarType, buf: &mut Bytes) -> anyhow::Result<Json> {
-    Ok(match (meaning, size) {
+fn number(size: u8, scalar_type: ScalarType, buf: &mut Bytes) -> anyhow::Result<Json> {
+    Ok(match (scalar_type, size) {
         (ScalarType::Bool, _) => Json::Bool(wire::get_bool(buf)?),
         (ScalarType::Id, _) => Json::Id(wire::get_uuid(buf)?),
         (ScalarType::Float, _) => Json::Float(wire::get_f64(buf)?),

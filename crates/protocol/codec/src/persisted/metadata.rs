@@ -69,7 +69,7 @@ impl MetadataRecord {
     /// Kafka. Other errors mean that the frame is truncated, malformed or has extra bytes.
     pub fn decode(frame: &[u8]) -> Result<Self, DecodeError> {
         let mut buf = Bytes::copy_from_slice(frame);
-        let (key, version) = Self::read_head(&mut buf)?;
+        let (key, version) = Self::read_header(&mut buf)?;
         let record = Self::read_body(key, version, &mut buf)?;
         if !buf.is_empty() {
             return Err(DecodeError::Trailing(buf.len()));
@@ -78,7 +78,7 @@ impl MetadataRecord {
     }
 
     /// Reads the start of a frame. Returns the record's key and version.
-    pub(crate) fn read_head(buf: &mut Bytes) -> Result<(i16, i16), DecodeError> {
+    pub(crate) fn read_header(buf: &mut Bytes) -> Result<(i16, i16), DecodeError> {
         let mut number = |what| {
             let value = wire::get_uvarint(buf).map_err(|_| DecodeError::Head(what))?;
             i16::try_from(value).map_err(|_| DecodeError::Head(what))

@@ -80,7 +80,7 @@ impl<'a> Decoder<'a> {
     /// Decompresses the next bytes of the member. Returns their number.
     fn inflate(&mut self, out: &mut Buffer) -> Result<usize, DecompressError> {
         let inflate = self.inflate.as_mut().expect("present until drop");
-        let room = out.room(CHUNK);
+        let room = out.spare_capacity(CHUNK);
         let read = inflate.total_in();
         let written = inflate.total_out();
         let status = inflate
@@ -89,7 +89,7 @@ impl<'a> Decoder<'a> {
         let read = (inflate.total_in() - read) as usize;
         let written = (inflate.total_out() - written) as usize;
         self.crc.update(&room[..written]);
-        out.produced(written);
+        out.mark_produced(written);
         self.input = &self.input[read..];
         if status == Status::StreamEnd {
             self.state = State::Trailer;

@@ -36,7 +36,7 @@ fn u32_at(bytes: &[u8], at: usize) -> Result<u32, DecompressError> {
 
 /// Returns the size of a frame's decompressed blocks in bytes, or 0 if its header is malformed.
 pub(super) fn block_size(input: &[u8]) -> usize {
-    Decoder::new(input).header().map_or(0, |frame| frame.block_size)
+    Decoder::new(input).read_header().map_or(0, |frame| frame.block_size)
 }
 
 /// Decompresses one frame.
@@ -62,12 +62,12 @@ impl<'a> Decoder<'a> {
         let frame = match self.frame {
             Some(frame) => frame,
             None => {
-                let frame = self.header()?;
+                let frame = self.read_header()?;
                 *self.frame.insert(frame)
             }
         };
         while !self.finished {
-            let produced = self.block(frame, out)?;
+            let produced = self.decompress_block(frame, out)?;
             if produced > 0 {
                 return Ok(true);
             }
@@ -76,7 +76,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Parses and consumes the frame header: magic, flags, block size code, optional content size, checksum.
-    fn header(&mut self) -> Result<Frame, DecompressError> {
+    fn read_header(&mut self) -> Result<Frame, DecompressError> {
         let input = self.input;
         let flags = *input.get(4).ok_or(DecompressError::Truncated)?;
         if !input.starts_with(&FRAME_MAGIC) {
@@ -102,9 +102,9 @@ impl<'a> Decoder<'a> {
     }
 
     /// Decompresses the next block. Returns its size, or 0 at the end of the frame.
-    fn block(&mut self, frame: Frame, out: &mut Buffer) -> Result<usize, DecompressError> {
-        let word = u32_at(self.input, 0)?;
-        let size = (word & !STORED) as usize;
+    fn decompress_block(&mut self, frame: Frame, out: &mut Buffer) -> Result<usize, DecompressError> {
+        let size_field = u32_at(self.input, 0)?;
+        let size = (size_field & !STORED) as usize;
         if size == 0 {
             self.finished = true;
             return Ok(0);
@@ -121,14 +121,14 @@ impl<'a> Decoder<'a> {
             next += 4;
         }
         self.input = &self.input[next..];
-        if word & STORED != 0 {
+        if size_field & STORED != 0 {
             out.push(block);
             return Ok(size);
         }
-        let room = &mut out.room(frame.block_size)[..frame.block_size];
-        let produced = lz4_flex::block::decompress_into(block, room)
+        let target = &mut out.spare_capacity(frame.block_size)[..frame.block_size];
+        let produced = lz4_flex::block::decompress_into(block, target)
             .map_err(|_| DecompressError::Corrupt("an LZ4 block is malformed"))?;
-        out.produced(produced);
+        out.mark_produced(produced);
         Ok(produced)
     }
 }
@@ -154,37 +154,37 @@ impl Encoder {
     pub(super) fn write(&mut self, mut input: &[u8]) {
         while !input.is_empty() {
             if self.pending.fill_from(&mut input, BLOCK) {
-                self.block();
+                self.flush_block();
             }
         }
     }
 
     /// Appends the pending bytes as one block, which is stored uncompressed unless compression shrinks it.
-    fn block(&mut self) {
+    fn flush_block(&mut self) {
         let block = self.pending.bytes();
         let at = self.out.len();
         self.out.resize(at + 4 + lz4_flex::block::get_maximum_output_size(block.len()), 0);
-        let room = &mut self.out[at + 4..];
+        let target = &mut self.out[at + 4..];
         let size = match self.level.map(CompressionMode::HIGHCOMPRESSION) {
-            None => lz4_flex::block::compress_into(block, room).ok(),
-            mode => lz4::block::compress_to_buffer(block, mode, false, room).ok(),
+            None => lz4_flex::block::compress_into(block, target).ok(),
+            mode => lz4::block::compress_to_buffer(block, mode, false, target).ok(),
         };
         // If compression fails, the block is stored uncompressed.
         let size = size.unwrap_or(block.len());
-        let word = if size < block.len() {
+        let size_field = if size < block.len() {
             size as u32
         } else {
             self.out[at + 4..at + 4 + block.len()].copy_from_slice(block);
             block.len() as u32 | STORED
         };
-        self.out[at..at + 4].copy_from_slice(&word.to_le_bytes());
-        self.out.truncate(at + 4 + (word & !STORED) as usize);
+        self.out[at..at + 4].copy_from_slice(&size_field.to_le_bytes());
+        self.out.truncate(at + 4 + (size_field & !STORED) as usize);
         self.pending.clear();
     }
 
     pub(super) fn finish(mut self) -> Vec<u8> {
         if !self.pending.bytes().is_empty() {
-            self.block();
+            self.flush_block();
         }
         self.out.extend_from_slice(&[0; 4]);
         self.out

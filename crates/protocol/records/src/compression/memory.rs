@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 static LIMIT: AtomicUsize = AtomicUsize::new(usize::MAX);
-static KEPT: AtomicUsize = AtomicUsize::new(0);
+static CACHED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// Sets the size in bytes of this process's memory pool for decompression. Until then, there is no limit.
 pub fn set_memory_limit(bytes: usize) {
@@ -18,7 +18,7 @@ pub fn memory_limit() -> usize {
 
 /// Returns the total bytes that all threads currently have cached.
 pub fn cached_bytes() -> usize {
-    KEPT.load(Ordering::Relaxed)
+    CACHED_BYTES.load(Ordering::Relaxed)
 }
 
 /// A buffer capacity in bytes that makes the allocator return the buffer to the kernel when it is freed.
@@ -30,7 +30,7 @@ pub const MAPPED_CAPACITY: usize = 33 << 20;
 /// A cached value, which counts against the limit until it is taken or dropped.
 pub(super) struct Cached<T> {
     value: T,
-    _share: Reservation,
+    _reservation: Reservation,
 }
 
 struct Reservation(usize);
@@ -39,9 +39,9 @@ impl<T> Cached<T> {
     /// Counts a value of `bytes` bytes against the limit. Drops it and returns `None` if it would exceed the
     /// limit.
     pub(super) fn new(value: T, bytes: usize) -> Option<Self> {
-        let before = KEPT.fetch_add(bytes, Ordering::Relaxed);
-        let kept = Self { value, _share: Reservation(bytes) };
-        (before + bytes <= memory_limit()).then_some(kept)
+        let before = CACHED_BYTES.fetch_add(bytes, Ordering::Relaxed);
+        let cached = Self { value, _reservation: Reservation(bytes) };
+        (before + bytes <= memory_limit()).then_some(cached)
     }
 
     pub(super) fn into_value(self) -> T {
@@ -51,6 +51,6 @@ impl<T> Cached<T> {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        KEPT.fetch_sub(self.0, Ordering::Relaxed);
+        CACHED_BYTES.fetch_sub(self.0, Ordering::Relaxed);
     }
 }

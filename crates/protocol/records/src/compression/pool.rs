@@ -32,8 +32,8 @@ pub(crate) struct Buffer {
 impl Buffer {
     /// Returns an empty buffer, reusing a cached one if possible.
     pub(crate) fn take() -> Self {
-        let kept = BUFFERS.try_with(|pool| pool.borrow_mut().pop()).ok().flatten();
-        let bytes = kept.map(Cached::into_value).unwrap_or_default();
+        let cached = BUFFERS.try_with(|pool| pool.borrow_mut().pop()).ok().flatten();
+        let bytes = cached.map(Cached::into_value).unwrap_or_default();
         Self { bytes, start: 0, end: 0 }
     }
 
@@ -80,8 +80,9 @@ impl Buffer {
         }
     }
 
-    /// Returns space for at least `n` more bytes. Call [`Buffer::produced`] with the number of bytes written.
-    pub(crate) fn room(&mut self, n: usize) -> &mut [u8] {
+    /// Returns space for at least `n` more bytes. Call [`Buffer::mark_produced`] with the number of bytes
+    /// written.
+    pub(crate) fn spare_capacity(&mut self, n: usize) -> &mut [u8] {
         if self.bytes.len() - self.end < n {
             let len = (self.end + n).max(2 * CHUNK).next_multiple_of(CHUNK);
             // Grows by at least half, so that a large record is not copied for every chunk.
@@ -93,15 +94,15 @@ impl Buffer {
         &mut self.bytes[self.end..]
     }
 
-    /// Adds the first `n` bytes of [`Buffer::room`] to the window.
-    pub(crate) fn produced(&mut self, n: usize) {
+    /// Adds the first `n` bytes of [`Buffer::spare_capacity`] to the window.
+    pub(crate) fn mark_produced(&mut self, n: usize) {
         self.end = (self.end + n).min(self.bytes.len());
     }
 
     /// Appends a copy of `input`.
     pub(crate) fn push(&mut self, input: &[u8]) {
-        self.room(input.len())[..input.len()].copy_from_slice(input);
-        self.produced(input.len());
+        self.spare_capacity(input.len())[..input.len()].copy_from_slice(input);
+        self.mark_produced(input.len());
     }
 
     /// Moves bytes from `input` until the window has `len` bytes. Returns true if it has them now.

@@ -69,9 +69,9 @@ fn decompress(block: &[u8], out: &mut Buffer, limit: usize) -> Result<usize, Dec
     if size > limit {
         return Err(DecompressError::TooLarge(limit));
     }
-    let room = &mut out.room(size)[..size];
-    let produced = snap::raw::Decoder::new().decompress(block, room).map_err(corrupt)?;
-    out.produced(produced);
+    let target = &mut out.spare_capacity(size)[..size];
+    let produced = snap::raw::Decoder::new().decompress(block, target).map_err(corrupt)?;
+    out.mark_produced(produced);
     Ok(produced)
 }
 
@@ -95,12 +95,12 @@ impl Encoder {
     pub(super) fn write(&mut self, mut input: &[u8]) {
         while !input.is_empty() {
             if self.pending.fill_from(&mut input, BLOCK) {
-                self.block();
+                self.flush_block();
             }
         }
     }
 
-    fn block(&mut self) {
+    fn flush_block(&mut self) {
         let block = self.pending.bytes();
         let at = self.out.len();
         self.out.resize(at + 4 + snap::raw::max_compress_len(block.len()), 0);
@@ -115,7 +115,7 @@ impl Encoder {
 
     pub(super) fn finish(mut self) -> Vec<u8> {
         if !self.pending.bytes().is_empty() {
-            self.block();
+            self.flush_block();
         }
         self.out
     }

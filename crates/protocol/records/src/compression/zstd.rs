@@ -12,7 +12,7 @@ use zstd::zstd_safe::{self, CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuf
 use super::{Buffer, DecompressError, memory::Cached, pool::CHUNK};
 
 /// Maximum size in bytes of a context that a thread caches. Larger contexts are shared or freed.
-const KEEP: usize = 4 << 20;
+const MAX_CACHED_CONTEXT_BYTES: usize = 4 << 20;
 /// Maximum window of a frame that is streamed, in bytes and as a power of two. Others are decompressed in one
 /// piece.
 const WINDOW_MAX: u64 = 1 << WINDOW_LOG_MAX;
@@ -20,7 +20,7 @@ const WINDOW_LOG_MAX: u32 = 23;
 /// Highest compression level whose window fits into `WINDOW_MAX`.
 const SMALL_WINDOW_LEVEL: i32 = 19;
 /// Maximum decompressed size of a frame with a larger window, in bytes. Larger frames are refused.
-const PIECE_MAX: usize = 48 << 20;
+const MAX_WHOLE_FRAME_BYTES: usize = 48 << 20;
 const FRAME_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// libzstd's error code if the output buffer is too small. Functions return it negated.
 const OUTPUT_TOO_SMALL: usize = 70usize.wrapping_neg();
@@ -57,12 +57,12 @@ impl fmt::Debug for Decoder<'_> {
 
 impl<'a> Decoder<'a> {
     pub(super) fn new(input: &'a [u8], limit: usize) -> Self {
-        let kept = DECODER.try_with(|slot| slot.borrow_mut().take()).ok().flatten();
-        let mut context = kept.map_or_else(DCtx::create, Cached::into_value);
+        let cached = DECODER.try_with(|slot| slot.borrow_mut().take()).ok().flatten();
+        let mut context = cached.map_or_else(DCtx::create, Cached::into_value);
         // Neither call can fail. The first one ends any open frame, and the value of the second is valid.
         let _ = context.reset(ResetDirective::SessionOnly);
         let _ = context.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX));
-        Self { input, context: Some(context), at_boundary: true, limit: limit.min(PIECE_MAX) }
+        Self { input, context: Some(context), at_boundary: true, limit: limit.min(MAX_WHOLE_FRAME_BYTES) }
     }
 
     pub(super) fn fill(&mut self, out: &mut Buffer) -> Result<bool, DecompressError> {
@@ -72,22 +72,22 @@ impl<'a> Decoder<'a> {
                     return Ok(false);
                 }
                 if window(self.input) > WINDOW_MAX {
-                    if self.whole_frame(out)? {
+                    if self.decompress_whole_frame(out)? {
                         return Ok(true);
                     }
                     continue;
                 }
-                if window(self.input) > KEEP as u64 / 2 {
+                if window(self.input) > MAX_CACHED_CONTEXT_BYTES as u64 / 2 {
                     self.take_large_context();
                 }
             }
             let context = self.context.as_mut().expect("present until drop");
             let mut source = InBuffer::around(self.input);
-            let mut target = OutBuffer::around(out.room(CHUNK));
+            let mut target = OutBuffer::around(out.spare_capacity(CHUNK));
             let hint = context.decompress_stream(&mut target, &mut source).map_err(|_| CORRUPT)?;
             let read = source.pos();
             let produced = target.pos();
-            out.produced(produced);
+            out.mark_produced(produced);
             self.input = &self.input[read..];
             // libzstd returns 0 once a frame is completely decoded and flushed.
             self.at_boundary = hint == 0;
@@ -102,29 +102,29 @@ impl<'a> Decoder<'a> {
 
     /// Replaces a small context by one from `LARGE_DECODERS`, if there is one, to reuse its window.
     fn take_large_context(&mut self) {
-        if self.context.as_ref().is_some_and(|own| own.sizeof() <= KEEP)
-            && let Some(kept) = LARGE_DECODERS.lock().ok().and_then(|mut shared| shared.pop())
+        if self.context.as_ref().is_some_and(|own| own.sizeof() <= MAX_CACHED_CONTEXT_BYTES)
+            && let Some(cached) = LARGE_DECODERS.lock().ok().and_then(|mut shared| shared.pop())
         {
             // Its last user may have stopped within a frame.
-            let _ = self.context.insert(kept.into_value()).reset(ResetDirective::SessionOnly);
+            let _ = self.context.insert(cached.into_value()).reset(ResetDirective::SessionOnly);
         }
     }
 
     /// Decompresses the next frame in one piece.
-    fn whole_frame(&mut self, out: &mut Buffer) -> Result<bool, DecompressError> {
+    fn decompress_whole_frame(&mut self, out: &mut Buffer) -> Result<bool, DecompressError> {
         let size =
             zstd_safe::find_frame_compressed_size(self.input).map_err(|_| DecompressError::Truncated)?;
         let (frame, rest) = self.input.split_at_checked(size).ok_or(DecompressError::Truncated)?;
         let context = self.context.as_mut().expect("present until drop");
-        let mut room = frame.len().saturating_mul(4).max(CHUNK).min(self.limit);
+        let mut capacity = frame.len().saturating_mul(4).max(CHUNK).min(self.limit);
         loop {
-            match context.decompress(&mut out.room(room)[..room], frame) {
+            match context.decompress(&mut out.spare_capacity(capacity)[..capacity], frame) {
                 Ok(produced) => {
-                    out.produced(produced);
+                    out.mark_produced(produced);
                     self.input = rest;
                     return Ok(produced > 0);
                 }
-                Err(OUTPUT_TOO_SMALL) if room < self.limit => room = (room * 2).min(self.limit),
+                Err(OUTPUT_TOO_SMALL) if capacity < self.limit => capacity = (capacity * 2).min(self.limit),
                 Err(OUTPUT_TOO_SMALL) => return Err(DecompressError::TooLarge(self.limit)),
                 Err(_) => return Err(CORRUPT),
             }
@@ -161,7 +161,7 @@ impl Drop for Decoder<'_> {
     fn drop(&mut self) {
         let Some(context) = self.context.take() else { return };
         let size = context.sizeof();
-        if size <= KEEP {
+        if size <= MAX_CACHED_CONTEXT_BYTES {
             let _ = DECODER.try_with(|slot| *slot.borrow_mut() = Cached::new(context, size));
         } else if let Ok(mut shared) = LARGE_DECODERS.lock()
             && shared.len() < SHARED_MAX
@@ -185,8 +185,8 @@ impl fmt::Debug for Encoder {
 
 impl Encoder {
     pub(super) fn new(level: Option<i32>, out: Vec<u8>) -> Self {
-        let kept = ENCODER.try_with(|slot| slot.borrow_mut().take()).ok().flatten();
-        let mut context = kept.map_or_else(CCtx::create, Cached::into_value);
+        let cached = ENCODER.try_with(|slot| slot.borrow_mut().take()).ok().flatten();
+        let mut context = cached.map_or_else(CCtx::create, Cached::into_value);
         let _ = context.reset(ResetDirective::SessionAndParameters);
         let _ = context
             .set_parameter(CParameter::CompressionLevel(level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)));
@@ -219,7 +219,7 @@ impl Encoder {
             }
         }
         let size = self.context.sizeof();
-        if size <= KEEP {
+        if size <= MAX_CACHED_CONTEXT_BYTES {
             let _ = ENCODER.try_with(|slot| *slot.borrow_mut() = Cached::new(self.context, size));
         }
         self.out

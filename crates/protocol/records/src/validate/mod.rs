@@ -198,16 +198,17 @@ pub fn check_inspected(
     mut inspector: Option<&mut (dyn Inspector + '_)>,
 ) -> Result<ValidatedBatch, BatchRejection> {
     let batch = split::only_batch(records, rules)?;
-    let source = batch.compression().map_err(|error| BatchRejection::of_batch(&error))?;
+    let source_codec = batch.compression().map_err(|error| BatchRejection::of_batch(&error))?;
     if rules.origin == Origin::Client {
-        header::check(&batch.header).map_err(|refusal| refusal.with(RejectionCause::OffsetOrSequence))?;
+        header::check(&batch.header)
+            .map_err(|refusal| refusal.with_cause(RejectionCause::OffsetOrSequence))?;
     }
     let validated = match rules.compression {
         // Control batches are never recompressed.
-        TargetCompression::Codec(target, level) if target != source && !batch.header.is_control() => {
+        TargetCompression::Codec(target, level) if target != source_codec && !batch.header.is_control() => {
             rewrite::rewrite(&batch, target, level, rules, inspector.as_deref_mut())
         }
-        _ => in_place(batch, source, rules, inspector.as_deref_mut()),
+        _ => check_in_place(batch, source_codec, rules, inspector.as_deref_mut()),
     }?;
     let size = validated.batch.bytes.len();
     if size > rules.segment_bytes {
@@ -218,13 +219,13 @@ pub fn check_inspected(
 }
 
 /// Checks a batch that keeps its payload. The broker may change only the header.
-fn in_place(
+fn check_in_place(
     mut batch: Batch,
-    source: Codec,
+    source_codec: Codec,
     rules: &ProduceRules<'_>,
     inspector: Option<&mut (dyn Inspector + '_)>,
 ) -> Result<ValidatedBatch, BatchRejection> {
-    let latest = records::check(&batch, source, rules, inspector)?;
+    let latest = records::check(&batch, source_codec, rules, inspector)?;
     let (kind, max_timestamp) = written_timestamp(latest.timestamp, rules);
     let mut header = batch.header;
     if header.timestamp_type() != kind || header.max_timestamp != max_timestamp {

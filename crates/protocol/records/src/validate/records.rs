@@ -52,32 +52,32 @@ impl<'r> Checker<'r> {
 
     /// Checks one record. Reports only the first problem of a record, the missing key before the timestamp.
     #[inline]
-    pub(super) fn record(&mut self, index: i32, timestamp: i64, has_key: bool) {
+    pub(super) fn check_record(&mut self, index: i32, timestamp: i64, has_key: bool) {
         let timed = self.create_time && timestamp != NO_TIMESTAMP;
         if self.rules.compacted && !has_key {
-            self.no_key(index);
+            self.reject_missing_key(index);
         } else if timed && !(self.earliest..=self.latest_allowed).contains(&timestamp) {
-            self.out_of_range(index, timestamp);
+            self.reject_timestamp(index, timestamp);
         } else if self.claims_append_time && !timed {
-            self.claimed(index);
+            self.reject_append_time(index);
         } else if timestamp > self.latest.timestamp {
             self.latest = MaxTimestamp { timestamp, index };
         }
     }
 
     #[cold]
-    fn no_key(&mut self, index: i32) {
+    fn reject_missing_key(&mut self, index: i32) {
         let partition = self.rules.partition;
-        self.errors.missing_key(index, || {
+        self.errors.add_missing_key(index, || {
             format!("Compacted topic cannot accept message without key in topic partition {partition}")
         });
     }
 
     #[cold]
-    fn out_of_range(&mut self, index: i32, timestamp: i64) {
+    fn reject_timestamp(&mut self, index: i32, timestamp: i64) {
         let from = self.earliest;
         let to = self.latest_allowed;
-        self.errors.timestamp(index, || {
+        self.errors.add_invalid_timestamp(index, || {
             format!(
                 "Timestamp {timestamp} of message with offset {index} is out of range. The timestamp should be within \
                  [{from}, {to}]"
@@ -88,8 +88,8 @@ impl<'r> Checker<'r> {
     /// Refuses the timestamp type LogAppendTime from a producer. As in Kafka, the batch passes if the topic
     /// keeps the producer's timestamps and the record has a timestamp.
     #[cold]
-    fn claimed(&mut self, index: i32) {
-        self.errors.timestamp(index, || {
+    fn reject_append_time(&mut self, index: i32) {
+        self.errors.add_invalid_timestamp(index, || {
             "Invalid timestamp type in message. Producer should not set timestamp type to LogAppendTime."
                 .to_owned()
         });
@@ -109,30 +109,31 @@ pub(super) fn check(
     let mut largest = 0_usize;
     let limit = rules.record_limit(source);
     // Compaction decompresses each record in one piece.
-    let held = if rules.compacted && source != Codec::None { rules.max_held_bytes } else { usize::MAX };
-    let mut note = inlined(
+    let max_held_bytes =
+        if rules.compacted && source != Codec::None { rules.max_held_bytes } else { usize::MAX };
+    let mut check_entry = inlined(
         #[inline(always)]
         |index, entry: Entry| {
             if entry.offset_delta != index && misplaced.is_none() {
                 misplaced = Some((index, entry.offset_delta));
             }
             largest = largest.max(entry.size);
-            checker.record(index, entry.timestamp, entry.has_key);
+            checker.check_record(index, entry.timestamp, entry.has_key);
         },
     );
     let entries = Entries::new(batch, rules.max_uncompressed_bytes, rules.max_held_bytes);
-    let walked = entries.and_then(|entries| match inspector {
-        None => entries.for_each(note),
+    let result = entries.and_then(|entries| match inspector {
+        None => entries.for_each(check_entry),
         Some(inspector) => entries.for_each_record(rules.max_held_bytes, |index, entry, record| {
-            note(index, entry);
+            check_entry(index, entry);
             inspector.record(record);
         }),
     });
     // As in Kafka, a record that is too large takes precedence over errors in later records.
-    let walked = if largest > limit { Err(BatchError::RecordTooLarge { limit }) } else { walked };
-    walked.map_err(|error| BatchRejection::of_batch(&error))?;
-    if largest > held {
-        return Err(BatchRejection::of_batch(&BatchError::TooLarge { limit: held as u64 }));
+    let result = if largest > limit { Err(BatchError::RecordTooLarge { limit }) } else { result };
+    result.map_err(|error| BatchRejection::of_batch(&error))?;
+    if largest > max_held_bytes {
+        return Err(BatchRejection::of_batch(&BatchError::TooLarge { limit: max_held_bytes as u64 }));
     }
     checker.errors.into_result()?;
     match misplaced {

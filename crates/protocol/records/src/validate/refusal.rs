@@ -15,7 +15,7 @@ pub struct BatchRejection {
     /// Invalid records, each with index and message (KIP-467). Empty if the batch as a whole is invalid.
     pub record_errors: Vec<(i32, Option<String>)>,
     /// The cause, if it has a metric.
-    pub defect: Option<RejectionCause>,
+    pub cause: Option<RejectionCause>,
 }
 
 /// The causes of refusals that Kafka counts separately.
@@ -32,11 +32,11 @@ pub enum RejectionCause {
 impl BatchRejection {
     /// Refuses the batch as a whole.
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), record_errors: Vec::new(), defect: None }
+        Self { code, message: message.into(), record_errors: Vec::new(), cause: None }
     }
 
-    pub(crate) fn with(self, defect: RejectionCause) -> Self {
-        Self { defect: Some(defect), ..self }
+    pub(crate) fn with_cause(self, cause: RejectionCause) -> Self {
+        Self { cause: Some(cause), ..self }
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -83,7 +83,7 @@ pub(crate) struct RecordErrors {
     max_listed: usize,
     total: u64,
     missing_keys: usize,
-    timestamp: bool,
+    has_invalid_timestamp: bool,
 }
 
 /// Minimum size of a record in bytes.
@@ -103,7 +103,7 @@ impl RecordErrors {
             max_listed: (USUALLY_LISTED + batch_size / SMALLEST_RECORD).min(batch_size / 2),
             total: 0,
             missing_keys: 0,
-            timestamp: false,
+            has_invalid_timestamp: false,
         }
     }
 
@@ -113,14 +113,14 @@ impl RecordErrors {
 
     /// Adds a record with an invalid timestamp.
     #[cold]
-    pub(crate) fn timestamp(&mut self, index: i32, message: impl FnOnce() -> String) {
-        self.timestamp = true;
+    pub(crate) fn add_invalid_timestamp(&mut self, index: i32, message: impl FnOnce() -> String) {
+        self.has_invalid_timestamp = true;
         self.add(index, message);
     }
 
     /// Adds a record without a key.
     #[cold]
-    pub(crate) fn missing_key(&mut self, index: i32, message: impl FnOnce() -> String) {
+    pub(crate) fn add_missing_key(&mut self, index: i32, message: impl FnOnce() -> String) {
         self.missing_keys += 1;
         self.add(index, message);
     }
@@ -138,7 +138,7 @@ impl RecordErrors {
         if self.is_empty() {
             return Ok(());
         }
-        let (code, message) = if self.timestamp {
+        let (code, message) = if self.has_invalid_timestamp {
             (
                 ErrorCode::INVALID_TIMESTAMP,
                 "One or more records have been rejected due to invalid timestamp".into(),
@@ -155,7 +155,7 @@ impl RecordErrors {
             );
             (ErrorCode::INVALID_RECORD, message)
         };
-        let defect = (self.missing_keys > 0).then_some(RejectionCause::MissingKeys(self.missing_keys));
-        Err(BatchRejection { code, message, record_errors: self.errors, defect })
+        let cause = (self.missing_keys > 0).then_some(RejectionCause::MissingKeys(self.missing_keys));
+        Err(BatchRejection { code, message, record_errors: self.errors, cause })
     }
 }

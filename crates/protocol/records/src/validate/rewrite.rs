@@ -78,7 +78,7 @@ fn reencode(
     let mut base_timestamp = None;
     let mut index = 0;
     while let Some(record) = records.try_next().map_err(explain)? {
-        checker.record(index, record.timestamp, record.key.is_some());
+        checker.check_record(index, record.timestamp, record.key.is_some());
         if let Some(inspector) = &mut inspector {
             inspector.record(Some(&record));
         }

@@ -129,5 +129,5 @@ fn check_base_and_size(bytes: &Bytes, rules: &ProduceRules<'_>) -> Result<(), Ba
 
 fn corrupt(error: &BatchError, rules: &ProduceRules<'_>) -> BatchRejection {
     BatchRejection::corrupt(format!("a batch for {} is corrupt: {error}", rules.partition))
-        .with(RejectionCause::Checksum)
+        .with_cause(RejectionCause::Checksum)
 }

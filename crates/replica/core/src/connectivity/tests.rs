@@ -21,7 +21,13 @@ impl Scene {
     fn new(brokers: NodeId) -> Self {
         let now = Millis(0);
         let settings = ConnectivitySettings { session_ms: 1_000, explicit_lag_ms: None, tick_ms: 500 };
-        let other = |id| OtherBroker { id, epoch: 1, is_fenced: false, has_ended: false, fetched: Some(now) };
+        let other = |id| OtherBroker {
+            id,
+            epoch: 1,
+            is_fenced: false,
+            has_ended: false,
+            last_fetch_response: Some(now),
+        };
         let others = (1..brokers).map(other).collect();
         let connectivity = Connectivity::new(settings, now);
         let mut scene =
@@ -41,12 +47,12 @@ impl Scene {
                 self.connectivity.renew(self.now, self.now, self.grant);
             }
             for other in self.others.iter_mut().filter(|other| !self.silent.contains(&other.id)) {
-                other.fetched = other.fetched.and(Some(self.now));
+                other.last_fetch_response = other.last_fetch_response.and(Some(self.now));
             }
             for id in self.connectivity.tick(self.now, self.offset, &self.others) {
                 self.probes += 1;
                 if !self.silent.contains(&id) {
-                    self.connectivity.answered(id);
+                    self.connectivity.on_probe_response(id);
                 }
             }
         }
@@ -61,7 +67,7 @@ impl Scene {
 #[test]
 fn sends_no_probe_when_cluster_is_healthy() {
     let mut scene = Scene::new(3);
-    scene.others[0].fetched = None;
+    scene.others[0].last_fetch_response = None;
     assert_eq!(scene.run(60_000).report(), ReachabilityReport::default());
     assert_eq!(scene.probes, 0);
 }
@@ -69,7 +75,7 @@ fn sends_no_probe_when_cluster_is_healthy() {
 #[test]
 fn fences_itself_when_session_ends_in_isolation() {
     let mut scene = Scene::isolated(3, &[1, 2]);
-    scene.others[0].fetched = None;
+    scene.others[0].last_fetch_response = None;
     assert_eq!(scene.run(8_500).self_fence_reason(), None);
     assert!(scene.has_session());
     assert_eq!(scene.run(500).self_fence_reason(), Some(SelfFenceReason::Minority { silent: 2, all: 3 }));
@@ -109,7 +115,7 @@ fn goes_on_when_silent_voters_are_no_majority() {
 fn stays_self_fenced_when_only_a_fetch_is_answered() {
     let mut scene = Scene::isolated(3, &[1, 2]);
     scene.run(20_000);
-    scene.others[0].fetched = Some(scene.now);
+    scene.others[0].last_fetch_response = Some(scene.now);
     assert!(scene.run(500).self_fence_reason().is_some());
 }
 
@@ -125,7 +131,7 @@ fn goes_on_when_it_is_the_last_survivor() {
 fn stays_self_fenced_when_fenced_until_image_is_current() {
     let mut scene = Scene::isolated(3, &[]);
     scene.run(9_000);
-    scene.connectivity.seen_fenced(2);
+    scene.connectivity.record_fenced_by(2);
     scene.grant = Some(SessionGrant { metadata_offset: 8, ..GRANT });
     assert_eq!(scene.run(5_000).self_fence_reason(), Some(SelfFenceReason::Fenced(2)));
     assert!(!scene.has_session());
@@ -175,7 +181,7 @@ fn awaits_metadata_only_after_a_pause_and_not_for_long() {
 fn reports_successors_that_are_as_silent_as_the_leader() {
     for (silent, reported) in [(vec![1, 2], vec![1, 2]), (vec![1], vec![1])] {
         let mut scene = Scene { silent, ..Scene::new(3) };
-        scene.others[1].fetched = None;
+        scene.others[1].last_fetch_response = None;
         assert!(scene.run(8_500).report().unreachable.is_empty());
         assert_eq!(Vec::from_iter(scene.run(500).report().unreachable), reported);
         scene.silent.clear();
@@ -191,7 +197,7 @@ fn reports_former_leader_until_it_answers() {
     let mut scene = Scene { silent: vec![1], ..Scene::new(3) };
     assert!(scene.run(8_500).report().unreachable.is_empty());
     assert_eq!(scene.run(500).report().unreachable, [1].into());
-    scene.others[0].fetched = None;
+    scene.others[0].last_fetch_response = None;
     assert_eq!(scene.run(600_000).report().unreachable, [1].into());
     scene.silent.clear();
     assert!(scene.run(500).report().unreachable.is_empty());
@@ -202,7 +208,7 @@ fn reports_restarted_broker_only_when_link_was_cut() {
     for (silent_ms, reported) in [(10_000, 0), (18_000, 1)] {
         let mut scene = Scene { silent: vec![1], ..Scene::new(3) };
         scene.run(silent_ms);
-        scene.others[0] = OtherBroker { is_fenced: true, fetched: None, ..scene.others[0] };
+        scene.others[0] = OtherBroker { is_fenced: true, last_fetch_response: None, ..scene.others[0] };
         scene.probes = 0;
         assert_eq!(scene.run(60_000).report().unreachable.len(), reported);
         assert_eq!(scene.probes, 0);
@@ -283,7 +289,7 @@ fn renews_the_session_only_when_the_heartbeat_is_accepted() {
     let results = [accepted, fenced, stale].map(|answer| {
         let mut connectivity = Scene::new(3).connectivity;
         let late = Millis(60_000);
-        connectivity.heartbeat_answered(late, late, &answer);
+        connectivity.on_heartbeat_response(late, late, &answer);
         (connectivity.has_session(late, 5), connectivity.fence_evidence)
     });
     assert_eq!(results, [(true, None), (false, None), (false, Some(SelfFenceReason::Replaced))]);

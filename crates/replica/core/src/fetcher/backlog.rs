@@ -35,13 +35,13 @@ impl FetchLimits {
     };
 
     /// Returns the limit of a response.
-    pub(super) fn response(&self) -> usize {
+    pub(super) fn response_limit(&self) -> usize {
         self.response_bytes.min(self.memory_bytes)
     }
 
     /// Returns the most bytes that a partition gets without a raised limit.
-    fn partition(&self) -> usize {
-        self.partition_bytes.min(self.response())
+    fn partition_limit(&self) -> usize {
+        self.partition_bytes.min(self.response_limit())
     }
 }
 
@@ -62,7 +62,7 @@ pub(super) struct Backlog {
 impl Backlog {
     /// Records how many bytes a response had for each partition with records. The response took `took_ms` to
     /// arrive. A throttled partition never counts as lagging.
-    pub(super) fn note(
+    pub(super) fn record_response(
         &mut self,
         limits: &FetchLimits,
         sizes: &[(TopicPartitionId, usize)],
@@ -72,14 +72,14 @@ impl Backlog {
         let bytes: usize = sizes.iter().map(|(_, bytes)| bytes).sum();
         self.transferable_bytes =
             bytes.saturating_mul(TRANSFER_MS) / usize::try_from(took_ms).unwrap_or(0).max(1);
-        if bytes + limits.partition() <= limits.response() {
+        if bytes + limits.partition_limit() <= limits.response_limit() {
             // The response was not full, so the partitions without records have caught up.
             self.lagging.clear();
         }
         let mut served = 0;
         for (key, bytes) in sizes {
             // Leaders end a read at a batch boundary, so even a full read may be well below its limit.
-            if *bytes > limits.partition() / 2 && !is_throttled(key) {
+            if *bytes > limits.partition_limit() / 2 && !is_throttled(key) {
                 self.lagging.insert(*key);
                 served += 1;
             } else {
@@ -103,7 +103,7 @@ impl Backlog {
         if !limits.may_raise || !self.contains(key) {
             return limits.partition_bytes;
         }
-        let shared = self.transferable_bytes.min(limits.response() - limits.partition());
+        let shared = self.transferable_bytes.min(limits.response_limit() - limits.partition_limit());
         limits.partition_bytes.max(shared / self.lagging.len())
     }
 
@@ -112,7 +112,7 @@ impl Backlog {
     /// round trip.
     pub(super) fn fills_another_response(&self, limits: &FetchLimits) -> bool {
         self.waiting > 0
-            && self.waiting.saturating_mul(limits.partition()) >= limits.response()
-            && limits.response() <= limits.memory_bytes / 2
+            && self.waiting.saturating_mul(limits.partition_limit()) >= limits.response_limit()
+            && limits.response_limit() <= limits.memory_bytes / 2
     }
 }

@@ -18,13 +18,13 @@ fn started(partitions: i32, limits: FetchLimits) -> FetcherCore {
 
 /// Answers with this many bytes for each partition. Returns true if other tasks should append them.
 fn receive(core: &mut FetcherCore, partitions: std::ops::Range<i32>, bytes: usize) -> bool {
-    assert!(core.answered(NOW, ErrorCode::NONE, 7));
+    assert!(core.on_response(NOW, ErrorCode::NONE, 7));
     let sizes: Vec<_> = partitions.map(|partition| (key(partition), bytes)).collect();
-    core.received(&sizes, |key| key.partition == 99)
+    core.record_response_sizes(&sizes, |key| key.partition == 99)
 }
 
 fn append(core: &mut FetcherCore, partitions: std::ops::Range<i32>, log_end: Offset) {
-    partitions.for_each(|partition| core.progressed(&key(partition), 3, at(log_end)));
+    partitions.for_each(|partition| core.record_progress(&key(partition), 3, at(log_end)));
 }
 
 /// Returns the limits of the next request after a response that was appended at once.
@@ -54,8 +54,8 @@ fn shares_the_response_among_lagging_partitions() {
 fn raises_the_limit_only_to_what_arrives_in_a_second() {
     for (took_ms, limit) in [(100, 9 * MIB), (250, 4 * MIB), (4_000, MIB)] {
         let mut core = started(1, LIMITS);
-        assert!(core.answered(Millis(took_ms), ErrorCode::NONE, 7));
-        core.received(&[(key(0), MIB)], |_| false);
+        assert!(core.on_response(Millis(took_ms), ErrorCode::NONE, 7));
+        core.record_response_sizes(&[(key(0), MIB)], |_| false);
         append(&mut core, 0..1, 11);
         assert_eq!(fetch(&mut core, took_ms).partition_max_bytes, [limit]);
     }
@@ -147,7 +147,7 @@ fn stops_waiting_when_an_append_fails_or_is_outdated() {
     receive(&mut core, 0..4, MIB);
     assert!((0..4).all(|partition| core.hand_over(&key(partition), 3)));
     core.pause(&key(0), false, NOW);
-    core.failed(&key(1));
+    core.mark_failed(&key(1));
     core.remove(&key(2));
     assert!(core.awaits_appends());
     core.assign(key(3), 4, at(8));

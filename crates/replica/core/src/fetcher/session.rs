@@ -112,7 +112,7 @@ impl Session {
 
     /// Processes the session fields of a response. False if the response has no partitions, so that a full
     /// request must follow.
-    pub(super) fn answered(&mut self, error: ErrorCode, session_id: i32) -> bool {
+    pub(super) fn on_response(&mut self, error: ErrorCode, session_id: i32) -> bool {
         self.in_flight = false;
         match error {
             ErrorCode::NONE if session_id == 0 => {

@@ -39,28 +39,28 @@ fn sends_only_changed_partitions_in_a_session() {
     let request = fetch(&mut core, 0);
     assert_eq!((request.session_id, request.session_epoch), (0, 0));
     assert_eq!(named(&request), [(0, 10), (1, 10), (2, 10)]);
-    assert!(core.answered(Millis(1), ErrorCode::NONE, 7));
+    assert!(core.on_response(Millis(1), ErrorCode::NONE, 7));
     let sent = PartitionFetch { leader_epoch: 3, offset: 10, last_epoch: 0, log_start: 0 };
     assert_eq!(core.check(&key(1), ErrorCode::NONE, Millis(1)), ResponseAction::Apply(sent));
-    core.progressed(&key(1), 3, at(15));
+    core.record_progress(&key(1), 3, at(15));
     let request = fetch(&mut core, 1);
     assert_eq!((request.session_id, request.session_epoch), (7, 1));
     assert_eq!(named(&request), [(1, 15)]);
     core.remove(&key(0));
-    assert!(core.answered(Millis(2), ErrorCode::NONE, 7));
+    assert!(core.on_response(Millis(2), ErrorCode::NONE, 7));
     let request = fetch(&mut core, 2);
     assert_eq!((request.session_epoch, named(&request), request.forgotten), (2, vec![], vec![key(0)]));
     // The leader first has no session, then an unexpected session epoch, then an unknown session.
-    assert!(core.answered(Millis(3), ErrorCode::NONE, 0));
+    assert!(core.on_response(Millis(3), ErrorCode::NONE, 0));
     let request = fetch(&mut core, 3);
     assert_eq!((request.session_id, request.session_epoch, request.partitions.len()), (0, 0, 2));
-    assert!(core.answered(Millis(4), ErrorCode::NONE, 9));
+    assert!(core.on_response(Millis(4), ErrorCode::NONE, 9));
     fetch(&mut core, 4);
-    assert!(!core.answered(Millis(5), ErrorCode::INVALID_FETCH_SESSION_EPOCH, 0));
+    assert!(!core.on_response(Millis(5), ErrorCode::INVALID_FETCH_SESSION_EPOCH, 0));
     let request = fetch(&mut core, 5);
     let ids = (request.session_id, request.session_epoch, request.partitions.len());
     assert_eq!(ids, (9, 0, 2), "closes the old session");
-    assert!(!core.answered(Millis(6), ErrorCode::FETCH_SESSION_ID_NOT_FOUND, 0));
+    assert!(!core.on_response(Millis(6), ErrorCode::FETCH_SESSION_ID_NOT_FOUND, 0));
     assert!(matches!(core.next(Millis(6)), Step::Wait(Some(_))), "waits after the second error in a row");
 }
 
@@ -69,8 +69,8 @@ fn reports_its_log_start_only_when_it_need_not_resync() {
     let mut core = core(0);
     core.assign(key(0), 3, LogPosition { must_resync: true, ..at(10) });
     assert_eq!(fetch(&mut core, 0).partitions[0].1.log_start, START_BEFORE_RESYNC);
-    assert!(core.answered(Millis(1), ErrorCode::NONE, 7));
-    core.progressed(&key(0), 3, at(10));
+    assert!(core.on_response(Millis(1), ErrorCode::NONE, 7));
+    core.record_progress(&key(0), 3, at(10));
     assert_eq!(fetch(&mut core, 1).partitions[0].1.log_start, 0);
 }
 
@@ -80,19 +80,19 @@ fn doubles_the_pause_with_each_error() {
     let mut now = 0;
     for pause in [10, 20, 40, 80, 160, 320, 640, 1000, 1000] {
         fetch(&mut core, now);
-        assert!(core.answered(Millis(now), ErrorCode::NONE, 7));
+        assert!(core.on_response(Millis(now), ErrorCode::NONE, 7));
         core.check(&key(0), ErrorCode::NOT_LEADER_OR_FOLLOWER, Millis(now));
         let request = fetch(&mut core, now + pause - 1);
         assert_eq!(request.forgotten, [key(0)], "pauses for {pause} ms");
-        assert!(core.answered(Millis(now), ErrorCode::NONE, 7));
+        assert!(core.on_response(Millis(now), ErrorCode::NONE, 7));
         now += pause;
     }
     // Progress resets the pause.
     fetch(&mut core, now);
-    core.answered(Millis(now), ErrorCode::NONE, 7);
-    core.progressed(&key(0), 3, at(11));
+    core.on_response(Millis(now), ErrorCode::NONE, 7);
+    core.record_progress(&key(0), 3, at(11));
     fetch(&mut core, now);
-    core.answered(Millis(now), ErrorCode::NONE, 7);
+    core.on_response(Millis(now), ErrorCode::NONE, 7);
     core.check(&key(0), ErrorCode::NOT_LEADER_OR_FOLLOWER, Millis(now));
     assert_eq!(fetch(&mut core, now).forgotten, [key(0)]);
     assert_eq!(named(&fetch(&mut core, now + 10)), [(0, 11)], "the shortest pause again");
@@ -101,7 +101,7 @@ fn doubles_the_pause_with_each_error() {
 /// Simulates a response for partition 0 that cannot be applied. Returns whether the partition interrupts the
 /// next long poll after its pause.
 fn stuck(core: &mut FetcherCore, now: &mut i64, position: LogPosition, pause: i64) -> bool {
-    assert!(core.answered(Millis(*now), ErrorCode::NONE, 7));
+    assert!(core.on_response(Millis(*now), ErrorCode::NONE, 7));
     assert!(matches!(core.check(&key(0), ErrorCode::NONE, Millis(*now)), ResponseAction::Apply(..)));
     core.apply_failed(&key(0), 3, position, Millis(*now));
     fetch(core, *now);
@@ -109,7 +109,7 @@ fn stuck(core: &mut FetcherCore, now: &mut i64, position: LogPosition, pause: i6
     *now += pause;
     core.interrupt_at(Millis(*now));
     let interrupts = core.wants_interrupt();
-    assert!(core.answered(Millis(*now), ErrorCode::NONE, 7));
+    assert!(core.on_response(Millis(*now), ErrorCode::NONE, 7));
     assert_eq!(named(&fetch(core, *now)), [(0, position.log_end)]);
     interrupts
 }
@@ -128,7 +128,7 @@ fn stops_interrupting_polls_for_a_stuck_partition() {
     assert!(!stuck(&mut core, &mut now, at(9), 1000), "another position, but no progress");
     assert!(stuck(&mut core, &mut now, at(11), 10), "a part of the response was applied");
     // Responses from the old leader epoch do not count after a new assignment.
-    assert!(core.answered(Millis(now), ErrorCode::NONE, 7));
+    assert!(core.on_response(Millis(now), ErrorCode::NONE, 7));
     core.assign(key(0), 4, at(8));
     core.apply_failed(&key(0), 3, at(12), Millis(now));
     assert_eq!(named(&fetch(&mut core, now)), [(0, 8)]);
@@ -139,9 +139,9 @@ fn ignores_responses_to_earlier_assignments() {
     let mut core = core(1);
     fetch(&mut core, 0);
     core.assign(key(0), 4, at(8));
-    assert!(core.answered(Millis(1), ErrorCode::NONE, 7));
+    assert!(core.on_response(Millis(1), ErrorCode::NONE, 7));
     assert_eq!(core.check(&key(0), ErrorCode::NONE, Millis(1)), ResponseAction::Ignore);
-    core.progressed(&key(0), 3, at(12));
+    core.record_progress(&key(0), 3, at(12));
     assert_eq!(named(&fetch(&mut core, 1)), [(0, 8)]);
     assert_eq!(core.check(&key(9), ErrorCode::NONE, Millis(1)), ResponseAction::Ignore);
 }
@@ -150,13 +150,13 @@ fn ignores_responses_to_earlier_assignments() {
 fn locates_the_leaders_log_when_out_of_range() {
     let mut core = core(2);
     fetch(&mut core, 0);
-    core.answered(Millis(0), ErrorCode::NONE, 7);
+    core.on_response(Millis(0), ErrorCode::NONE, 7);
     core.check(&key(1), ErrorCode::OFFSET_OUT_OF_RANGE, Millis(0));
     assert_eq!(core.next(Millis(0)), Step::ListOffsets(vec![(key(1), 3)]));
     core.range_adjusted(&key(1), 3, at(4), Millis(1));
     let request = fetch(&mut core, 1);
     assert_eq!(named(&request), [(1, 4)]);
-    core.answered(Millis(1), ErrorCode::NONE, 7);
+    core.on_response(Millis(1), ErrorCode::NONE, 7);
     // The new position did not help, so the partition pauses.
     core.check(&key(1), ErrorCode::OFFSET_OUT_OF_RANGE, Millis(2));
     assert!(matches!(core.next(Millis(2)), Step::ListOffsets(_)));
@@ -169,7 +169,7 @@ fn locates_the_leaders_log_when_out_of_range() {
 fn locates_the_leaders_log_when_records_are_tiered() {
     let mut core = core(1);
     fetch(&mut core, 0);
-    core.answered(Millis(0), ErrorCode::NONE, 7);
+    core.on_response(Millis(0), ErrorCode::NONE, 7);
     core.check(&key(0), ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, Millis(0));
     assert_eq!(core.next(Millis(0)), Step::ListOffsets(vec![(key(0), 3)]));
 }
@@ -181,7 +181,7 @@ fn interrupts_polls_for_new_partitions_with_pauses() {
     assert_eq!(core.interrupt_at(Millis(1000)), None);
     core.assign(key(1), 3, at(0));
     assert_eq!(core.interrupt_at(Millis(1001)), Some(Millis(1001)));
-    core.interrupted(Millis(1001));
+    core.on_interrupted(Millis(1001));
     assert_eq!(fetch(&mut core, 1001).partitions.len(), 2);
     core.assign(key(2), 3, at(0));
     assert_eq!(core.interrupt_at(Millis(1002)), Some(Millis(1051)));
@@ -198,17 +198,17 @@ fn pauses_throttled_partitions_while_they_lag() {
     // The end of the pause does not interrupt the current poll.
     let _ = core.interrupt_at(Millis(1100));
     assert!(!core.wants_interrupt());
-    assert!(core.answered(Millis(1101), ErrorCode::NONE, 7));
+    assert!(core.on_response(Millis(1101), ErrorCode::NONE, 7));
     core.throttle(Millis(1101), throttled);
     assert_eq!(named(&fetch(&mut core, 1101)), [], "the quota is still used up");
-    assert!(core.answered(Millis(1150), ErrorCode::NONE, 7));
+    assert!(core.on_response(Millis(1150), ErrorCode::NONE, 7));
     assert_eq!(named(&fetch(&mut core, 1150)), [], "the pause is not over");
-    assert!(core.answered(Millis(1201), ErrorCode::NONE, 7));
+    assert!(core.on_response(Millis(1201), ErrorCode::NONE, 7));
     assert_eq!(named(&fetch(&mut core, 1201)), [(0, 10)]);
     // A partition that falls behind is throttled, too.
     core.set_lag(&key(1), 5);
     assert_eq!(core.max_lag(), 5);
-    assert!(core.answered(Millis(1300), ErrorCode::NONE, 7));
+    assert!(core.on_response(Millis(1300), ErrorCode::NONE, 7));
     core.throttle(Millis(1300), |_| true);
     assert_eq!(core.next(Millis(1300)), Step::Wait(Some(Millis(1400))));
 }
@@ -233,11 +233,11 @@ fn ignores_responses_from_before_a_reconnection() {
     let mut core = core(2);
     fetch(&mut core, 0);
     core.reconnect();
-    assert!(!core.answered(Millis(1), ErrorCode::NONE, 7));
+    assert!(!core.on_response(Millis(1), ErrorCode::NONE, 7));
     let request = fetch(&mut core, 1);
     let ids = (request.session_id, request.session_epoch, request.partitions.len());
     assert_eq!(ids, (0, 0, 2), "a full request");
-    assert!(core.answered(Millis(2), ErrorCode::NONE, 8));
+    assert!(core.on_response(Millis(2), ErrorCode::NONE, 8));
     assert_eq!(fetch(&mut core, 2).session_epoch, 1);
 }
 
@@ -246,17 +246,17 @@ fn reports_a_higher_log_start_only_after_its_sync() {
     let mut core = core(1);
     let reported = |core: &mut FetcherCore, now| {
         let starts: Vec<_> = fetch(core, now).partitions.iter().map(|(_, fetch)| fetch.log_start).collect();
-        assert!(core.answered(Millis(now), ErrorCode::NONE, 7));
+        assert!(core.on_response(Millis(now), ErrorCode::NONE, 7));
         starts
     };
     assert_eq!(reported(&mut core, 0), [0]);
-    core.progressed(&key(0), 3, LogPosition { log_start: 5, ..at(11) });
+    core.record_progress(&key(0), 3, LogPosition { log_start: 5, ..at(11) });
     assert_eq!(reported(&mut core, 1), [0]);
     core.apply_failed(&key(0), 3, LogPosition { log_start: 5, ..at(12) }, Millis(1));
     assert_eq!(reported(&mut core, 100), [0]);
     core.log_start_synced(&key(0), 3, 5);
     assert_eq!(reported(&mut core, 101), [5]);
-    core.progressed(&key(0), 3, LogPosition { log_start: 2, ..at(2) });
+    core.record_progress(&key(0), 3, LogPosition { log_start: 2, ..at(2) });
     assert_eq!(reported(&mut core, 102), [2], "a truncation syncs a lower log start itself");
 }
 
@@ -268,9 +268,9 @@ fn syncs_new_records_before_it_reports_them() {
     core.assign(id, 1, at(5));
     assert_eq!(core.next(Millis(0)), Step::Sync(vec![id]), "an earlier process may have written them");
     assert!(matches!(core.next(Millis(0)), Step::Fetch(_)));
-    core.progressed(&id, 1, at(5));
+    core.record_progress(&id, 1, at(5));
     assert!(matches!(core.next(Millis(0)), Step::Fetch(_)), "there is no new record");
-    core.progressed(&id, 1, at(8));
+    core.record_progress(&id, 1, at(8));
     assert_eq!(core.next(Millis(0)), Step::Sync(vec![id]));
     core.sync_failed(&id, Millis(0));
     assert!(matches!(core.next(Millis(0)), Step::Wait(Some(_))));
@@ -279,7 +279,7 @@ fn syncs_new_records_before_it_reports_them() {
 
 #[test]
 fn sends_full_request_when_offsets_were_not_applied() {
-    let truncated = |core: &mut FetcherCore| core.progressed(&key(0), 3, at(5));
+    let truncated = |core: &mut FetcherCore| core.record_progress(&key(0), 3, at(5));
     let failed = |core: &mut FetcherCore| core.apply_failed(&key(0), 3, at(10), Millis(0));
     let outdated = |core: &mut FetcherCore| {
         core.assign(key(0), 4, at(10));
@@ -289,10 +289,10 @@ fn sends_full_request_when_offsets_were_not_applied() {
     for case in cases {
         let mut core = core(2);
         fetch(&mut core, 0);
-        core.answered(Millis(0), ErrorCode::NONE, 7);
+        core.on_response(Millis(0), ErrorCode::NONE, 7);
         case(&mut core);
         assert_eq!(fetch(&mut core, 100).session_epoch, 0);
-        core.answered(Millis(100), ErrorCode::NONE, 8);
+        core.on_response(Millis(100), ErrorCode::NONE, 8);
         assert_eq!(fetch(&mut core, 100).session_epoch, 1);
     }
 }

@@ -33,7 +33,7 @@ impl Partition {
     /// An incomplete replica begins its resync only now, because the metadata can name a dead leader, and
     /// only a response proves that the leader is alive. The log is also discarded if the leader could not
     /// compare it, because the leader has deleted all of its offsets.
-    pub(super) fn leader_answered(&mut self, leader_start: Offset, out: &mut Effects) {
+    pub(super) fn on_leader_response(&mut self, leader_start: Offset, out: &mut Effects) {
         self.accept_start(leader_start, out);
         let LogPosition { log_start, log_end, must_resync, .. } = self.position();
         if must_resync {
@@ -53,15 +53,15 @@ impl Partition {
     }
 
     /// Truncates to the last offset at which both logs are equal (KIP-279).
-    pub(super) fn diverged(&mut self, leaders: EpochEnd, out: &mut Effects) {
+    pub(super) fn on_diverged(&mut self, leader_epoch_end: EpochEnd, out: &mut Effects) {
         if self.leader().is_some() {
             return;
         }
-        let ours = self.epochs.end_of(leaders.epoch, self.log_end);
+        let ours = self.epochs.end_of(leader_epoch_end.epoch, self.log_end);
         let agreed = if ours == EpochEnd::UNKNOWN {
-            leaders.end_offset
+            leader_epoch_end.end_offset
         } else {
-            ours.end_offset.min(leaders.end_offset)
+            ours.end_offset.min(leader_epoch_end.end_offset)
         };
         let log_start = self.position().log_start;
         // Without a common record, the logs may also differ before the log start.
@@ -77,7 +77,7 @@ impl Partition {
 
     /// Handles a fetch offset outside the leader's log. Either the leader was elected uncleanly and has a
     /// shorter log, or it has deleted the records that this replica needs next.
-    pub(super) fn out_of_range(&mut self, leader_start: Offset, leader_end: Offset, out: &mut Effects) {
+    pub(super) fn on_out_of_range(&mut self, leader_start: Offset, leader_end: Offset, out: &mut Effects) {
         if self.leader().is_some() {
             return;
         }
@@ -187,7 +187,7 @@ mod tests {
             ineligible: Vec::new(),
             recovering: false,
             brokers: Brokers::new([1, 2].map(|id| (id, BrokerRegistration { epoch: 5, active: true }))),
-            rules: PartitionSettings::default(),
+            settings: PartitionSettings::default(),
         };
         on(&mut leader, Event::Lead(term));
         on(&mut leader, Event::LogStartMoved { to: 20 });

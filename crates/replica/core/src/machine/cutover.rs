@@ -14,30 +14,31 @@ impl Partition {
     /// Returns the finished cutover whose markers this leader must write again. It refuses writes from
     /// clients until it has done so.
     pub fn unmarked_cutover(&self) -> Option<FinishedCutover> {
-        let cutover = self.rules.cutover?;
+        let cutover = self.settings.cutover?;
         (self.leader()?.unmarked_end > 0).then_some(cutover)
     }
 
-    /// Returns the next abort markers that must precede the first write of a client, for at most `most`
-    /// producers. Call it until the list is empty. `None` unless this replica leads a partition whose mirror
-    /// is stopping or has stopped.
+    /// Returns the next abort markers that must precede the first write of a client, for at most
+    /// `max_markers` producers. Call it until the list is empty. `None` unless this replica leads a partition
+    /// whose mirror is stopping or has stopped.
     ///
     /// The markers abort all open mirrored transactions. They also reset each producer with an id below
-    /// `old_ids`, because this cluster may have issued the same id. A special final marker resets all of
+    /// `old_id_limit`, because this cluster may have issued the same id. A special final marker resets all of
     /// these ids at once on every replica, which is needed because followers may know producers that this
     /// leader has expired. Kafka ignores that marker, so each known producer also gets markers with a
     /// different producer epoch, which clear its cached batches.
     pub fn next_cutover_markers(
         &mut self,
-        old_ids: ProducerId,
-        most: usize,
+        old_id_limit: ProducerId,
+        max_markers: usize,
     ) -> Option<Vec<(ProducerId, ProducerEpoch)>> {
         let end = self.leader()?.unmarked_end.min(self.log_end);
-        let has_stopped = self.rules.mirror == Some(MirrorState::Stopping) || self.rules.cutover.is_some();
+        let has_stopped =
+            self.settings.mirror == Some(MirrorState::Stopping) || self.settings.cutover.is_some();
         if !has_stopped || self.leads_mirror() || self.gap().is_some() {
             return None;
         }
-        let markers = if end > 0 { self.markers_before(end, old_ids, most) } else { Vec::new() };
+        let markers = if end > 0 { self.markers_before(end, old_id_limit, max_markers) } else { Vec::new() };
         if markers.is_empty() {
             self.set_unmarked_end(0);
         }
@@ -45,23 +46,23 @@ impl Partition {
     }
 
     /// Returns the next markers for the producers that have no records from `end` on. Once none of them needs
-    /// another one, returns the final marker that resets all ids below `old_ids`.
+    /// another one, returns the final marker that resets all ids below `old_id_limit`.
     fn markers_before(
         &self,
         end: Offset,
-        old_ids: ProducerId,
-        most: usize,
+        old_id_limit: ProducerId,
+        max_markers: usize,
     ) -> Vec<(ProducerId, ProducerEpoch)> {
-        let copied = self.producers().iter().filter(|(_, known)| known_offset(known) < Some(end));
-        let marker = |(id, known)| Some((id, marker_epoch(&known, (0..old_ids).contains(&id))?));
-        let markers: Vec<_> = copied.filter_map(marker).take(most).collect();
+        let copied = self.producers().iter().filter(|(_, producer)| last_known_offset(producer) < Some(end));
+        let marker = |(id, producer)| Some((id, marker_epoch(&producer, (0..old_id_limit).contains(&id))?));
+        let markers: Vec<_> = copied.filter_map(marker).take(max_markers).collect();
         // If the markers were lost in a gap, this cluster's producers may have written since. They must not
         // be reset, so that their retries are still recognized as duplicates.
-        if old_ids <= 0 || self.has_producer_from(end) {
+        if old_id_limit <= 0 || self.has_producer_from(end) {
             markers
         } else if markers.is_empty() {
-            vec![reset_marker_producer(old_ids)]
-        } else if self.producers().iter().any(|(id, _)| (0..old_ids).contains(&id)) {
+            vec![reset_marker_producer(old_id_limit)]
+        } else if self.producers().iter().any(|(id, _)| (0..old_id_limit).contains(&id)) {
             markers
         } else {
             // A later leader can only tell that the final marker is missing if it finds a producer with an
@@ -71,15 +72,15 @@ impl Partition {
     }
 
     /// Determines which producers need markers from a new leader. Call it before `begin_epoch`.
-    pub(super) fn plan_stop_markers(&mut self, is_recovering: bool) {
+    pub(super) fn plan_cutover_markers(&mut self, is_recovering: bool) {
         let may_lack_tail = self.loss.is_some() || is_recovering;
-        if self.rules.mirror == Some(MirrorState::Stopping) {
+        if self.settings.mirror == Some(MirrorState::Stopping) {
             // The cutover may finish based on the previous leader's report, without ever querying this
             // leader.
             self.set_unmarked_end(self.log_end);
-        } else if let Some(cutover) = self.rules.cutover
-            && let Some(end) = self.end_of_copy(cutover, may_lack_tail)
-            && self.lacks_stop_markers(end, cutover, may_lack_tail)
+        } else if let Some(cutover) = self.settings.cutover
+            && let Some(end) = self.mirrored_end(cutover, may_lack_tail)
+            && self.lacks_cutover_markers(end, cutover, may_lack_tail)
         {
             self.set_unmarked_end(end);
         }
@@ -88,7 +89,7 @@ impl Partition {
     /// Returns the offset after the last mirrored batch. If all mirrored batches are deleted, it returns the
     /// log start, but only if the markers there may have been lost. This cluster's producers before that
     /// offset are then treated like mirrored ones.
-    fn end_of_copy(&self, cutover: FinishedCutover, may_lack_tail: bool) -> Option<Offset> {
+    fn mirrored_end(&self, cutover: FinishedCutover, may_lack_tail: bool) -> Option<Offset> {
         let epochs = self.epochs.entries();
         let copied = epochs.partition_point(|(epoch, _)| *epoch < cutover.own_epoch);
         if copied > 0 {
@@ -100,14 +101,14 @@ impl Partition {
 
     /// True if the log ends right after the mirrored batches or in the middle of the markers, or if it still
     /// has the state of a mirrored producer that the markers should have removed.
-    fn lacks_stop_markers(&self, end: Offset, cutover: FinishedCutover, may_lack_tail: bool) -> bool {
+    fn lacks_cutover_markers(&self, end: Offset, cutover: FinishedCutover, may_lack_tail: bool) -> bool {
         let may_end_in_markers = may_lack_tail && !self.has_producer_from(end);
-        let shows_loss = |(id, known): (ProducerId, ProducerState)| {
+        let shows_loss = |(id, producer): (ProducerId, ProducerState)| {
             let has_old_id = id < cutover.old_producer_id_limit;
             // The per-producer markers leave a producer in this state, and the final marker removes it.
-            let is_half_reset = has_old_id && known.coordinator_epoch() == 0 && known.epoch() <= 1;
-            match known_offset(&known) {
-                Some(offset) => offset < end && (has_old_id || known.transaction_start().is_some()),
+            let is_half_reset = has_old_id && producer.coordinator_epoch() == 0 && producer.epoch() <= 1;
+            match last_known_offset(&producer) {
+                Some(offset) => offset < end && (has_old_id || producer.transaction_start().is_some()),
                 None => may_end_in_markers && is_half_reset,
             }
         };
@@ -115,7 +116,7 @@ impl Partition {
     }
 
     fn has_producer_from(&self, offset: Offset) -> bool {
-        self.producers().iter().any(|(_, known)| known_offset(&known) >= Some(offset))
+        self.producers().iter().any(|(_, producer)| last_known_offset(&producer) >= Some(offset))
     }
 
     fn set_unmarked_end(&mut self, end: Offset) {
@@ -126,19 +127,19 @@ impl Partition {
 }
 
 /// Returns the highest offset at which the producer is known to have a record.
-fn known_offset(known: &ProducerState) -> Option<Offset> {
-    known.last_offset().max(known.transaction_start())
+fn last_known_offset(producer: &ProducerState) -> Option<Offset> {
+    producer.last_offset().max(producer.transaction_start())
 }
 
 /// Returns the epoch of the next marker for a mirrored producer, if it needs one.
-fn marker_epoch(known: &ProducerState, has_old_id: bool) -> Option<ProducerEpoch> {
+fn marker_epoch(producer: &ProducerState, has_old_id: bool) -> Option<ProducerEpoch> {
     // First abort an open transaction. Then change the epoch of a producer with an old id, which clears its
     // cached batches, until it has epoch 0, no batches, and no positive coordinator epoch.
-    match known.epoch() {
-        epoch if known.transaction_start().is_some() => Some(epoch.max(0)),
+    match producer.epoch() {
+        epoch if producer.transaction_start().is_some() => Some(epoch.max(0)),
         _ if !has_old_id => None,
-        0 if known.last_offset().is_some() => Some(1),
-        0 if known.coordinator_epoch() <= 0 => None,
+        0 if producer.last_offset().is_some() => Some(1),
+        0 if producer.coordinator_epoch() <= 0 => None,
         _ => Some(0),
     }
 }

@@ -41,15 +41,15 @@ impl Partition {
     /// True if this leader must discard the records after a [gap](Self::gap), so that its log is a prefix of
     /// the source's.
     pub(super) fn must_be_prefix(&self) -> bool {
-        self.leads_mirror() || self.rules.mirror == Some(MirrorState::Stopping)
+        self.leads_mirror() || self.settings.mirror == Some(MirrorState::Stopping)
     }
 
     /// True if the leader may have lost committed records and mirrored them again, with the same offsets and
     /// epochs. A follower that still has them sees no divergence and truncates nothing, although other
     /// in-sync replicas may lack them. It must therefore adopt a lower high watermark from its leader, as
     /// Kafka's followers always do.
-    pub(super) fn may_be_copied_again(&self) -> bool {
-        self.rules.mirror.is_some_and(|state| state != MirrorState::Stopped)
+    pub(super) fn may_be_mirrored_again(&self) -> bool {
+        self.settings.mirror.is_some_and(|state| state != MirrorState::Stopped)
     }
 
     /// Checks that no mirror owns the partition.
@@ -57,7 +57,7 @@ impl Partition {
     /// # Errors
     /// [`AppendRefusal::Mirrored`], [`AppendRefusal::MirrorStopping`].
     pub fn check_writable(&self) -> Result<(), AppendRefusal> {
-        match self.rules.mirror {
+        match self.settings.mirror {
             _ if self.leads_mirror() => Err(AppendRefusal::Mirrored),
             Some(MirrorState::Starting | MirrorState::Mirroring | MirrorState::Paused) => {
                 Err(AppendRefusal::Mirrored)
@@ -70,7 +70,7 @@ impl Partition {
 
     /// Checks that the state of the mirror allows this batch.
     pub(super) fn check_mirror_admits(&self, batch: &BatchInfo) -> Result<(), AppendRefusal> {
-        if !batch.control || self.rules.mirror != Some(MirrorState::Starting) {
+        if !batch.control || self.settings.mirror != Some(MirrorState::Starting) {
             return self.check_writable();
         }
         // Once no transaction is open here, a marker would only add a record that the source lacks, so it is
@@ -82,18 +82,18 @@ impl Partition {
     /// True if the partition is being turned into a mirrored partition, and still accepts the markers of this
     /// cluster's transactions.
     fn awaits_markers(&self) -> bool {
-        self.rules.mirror == Some(MirrorState::Starting) && self.producers().first_unstable().is_some()
+        self.settings.mirror == Some(MirrorState::Starting) && self.producers().first_unstable().is_some()
     }
 
     /// Returns the state of the log for a mirror.
-    pub fn copied_log(&self) -> MirroredLog {
+    pub fn mirrored_log(&self) -> MirroredLog {
         MirroredLog {
             start: self.log_start,
             end: self.log_end,
             epochs: self.epochs.clone(),
             has_open_transactions: self.producers().open_before(Offset::MAX).next().is_some(),
             needs_epoch: self.leader().is_some_and(|leader| leader.has_truncated),
-            is_sealed: self.rules.mirror == Some(MirrorState::Starting) && !self.awaits_markers(),
+            is_sealed: self.settings.mirror == Some(MirrorState::Starting) && !self.awaits_markers(),
         }
     }
 
@@ -104,13 +104,13 @@ impl Partition {
     /// nothing may be appended after a truncation until the next epoch.
     pub fn accepts_mirrored(&self, epoch: LeaderEpoch, end: Offset) -> bool {
         let is_open = self.leader().is_some_and(|leader| leader.is_mirror && !leader.has_truncated);
-        let is_wanted = self.rules.mirror == Some(MirrorState::Mirroring);
+        let is_wanted = self.settings.mirror == Some(MirrorState::Mirroring);
         is_open && is_wanted && self.gap().is_none() && self.leader_epoch() == epoch && self.log_end == end
     }
 
     /// Records a batch that a mirror has appended. `epoch` is the batch's leader epoch. `time` has the
     /// monotonic clock and the wall clock.
-    pub fn appended_mirrored(
+    pub fn on_mirrored_append(
         &mut self,
         time: (Millis, Millis),
         batch: &BatchInfo,
@@ -125,7 +125,7 @@ impl Partition {
             leader.unmarked_end = 0;
         }
         self.epochs.assign(epoch, batch.base_offset);
-        self.appended(time, batch, Origin::Replication, end, out);
+        self.on_appended(time, batch, Origin::Replication, end, out);
     }
 
     /// Returns the log end at the last election. An earlier leader may have committed up to there.
@@ -149,7 +149,7 @@ impl Partition {
     /// Removes the last epoch of a mirrored partition if that epoch has no batch, because it would hide the
     /// lower epochs of batches that come from the source.
     pub(super) fn drop_unused_epoch(&self, out: &mut Effects) {
-        if !self.rules.mirror.is_some_and(MirrorState::follows_source) || self.must_resync() {
+        if !self.settings.mirror.is_some_and(MirrorState::follows_source) || self.must_resync() {
             return;
         }
         // The last epoch also has no batch after retention has deleted all records, but then it must stay.

@@ -107,26 +107,26 @@ impl Partition {
         self.loss()?.former_start().filter(|start| *start < self.local_start)
     }
 
-    /// Returns the loss that the log has once the remote prefix `head` is attached. If a gap remains between
-    /// that prefix and the local log, other replicas may have the records in it, so this log then counts as
-    /// salvaged.
-    pub fn loss_after(&self, head: &RemotePrefix) -> Option<LogLoss> {
-        let has_gap = head.local_start < self.local_start;
-        if has_gap { Some(LogLoss::salvaged(self.loss(), None, head.local_start)) } else { self.loss() }
+    /// Returns the loss that the log has once the remote prefix `prefix` is attached. If a gap remains
+    /// between that prefix and the local log, other replicas may have the records in it, so this log then
+    /// counts as salvaged.
+    pub fn loss_after(&self, prefix: &RemotePrefix) -> Option<LogLoss> {
+        let has_gap = prefix.local_start < self.local_start;
+        if has_gap { Some(LogLoss::salvaged(self.loss(), None, prefix.local_start)) } else { self.loss() }
     }
 
-    /// Records that this pending leader has attached the remote prefix `head` before its local records. The
+    /// Records that this pending leader has attached the remote prefix `prefix` before its local records. The
     /// local log now begins where the prefix ends, with no records in between. `producers` is the producer
     /// state of the whole log.
-    pub fn head_attached(&mut self, head: &RemotePrefix, producers: ProducerTable, out: &mut Effects) {
-        assert!(head.local_start <= self.local_start, "the head ends before the local records");
-        self.loss = self.loss_after(head).map(Box::new);
+    pub fn on_prefix_attached(&mut self, prefix: &RemotePrefix, producers: ProducerTable, out: &mut Effects) {
+        assert!(prefix.local_start <= self.local_start, "the head ends before the local records");
+        self.loss = self.loss_after(prefix).map(Box::new);
         self.high_watermark =
-            if head.local_start < self.local_start { head.local_start } else { self.high_watermark };
-        self.log_start = head.log_start;
+            if prefix.local_start < self.local_start { prefix.local_start } else { self.high_watermark };
+        self.log_start = prefix.log_start;
         self.epochs.advance_start(self.local_start);
-        self.local_start = head.local_start;
-        self.epochs = LeaderEpochs::new(head.epochs.entries().iter().chain(self.epochs.entries()).copied());
+        self.local_start = prefix.local_start;
+        self.epochs = LeaderEpochs::new(prefix.epochs.entries().iter().chain(self.epochs.entries()).copied());
         self.set_producers(producers);
         out.view_changed = true;
     }
@@ -150,15 +150,15 @@ impl Partition {
         }
     }
 
-    pub(super) fn behind_remote(&self, head: Box<RemotePrefix>, out: &mut Effects) {
+    pub(super) fn on_behind_remote(&self, prefix: Box<RemotePrefix>, out: &mut Effects) {
         if self.pending_leader_epoch().is_some() {
-            out.start_from = Some(head);
+            out.start_from = Some(prefix);
         }
     }
 
-    pub(super) fn restored(&mut self, log_start: Offset, out: &mut Effects) {
+    pub(super) fn on_restored(&mut self, log_start: Offset, out: &mut Effects) {
         if self.pending_leader_epoch().is_some() {
-            self.leader_progress(self.log_end, log_start, out);
+            self.on_leader_progress(self.log_end, log_start, out);
         }
     }
 }
@@ -187,7 +187,7 @@ mod tests {
             ineligible: Vec::new(),
             recovering: false,
             brokers: Brokers::default(),
-            rules: PartitionSettings::default(),
+            settings: PartitionSettings::default(),
         }
     }
 
@@ -229,8 +229,8 @@ mod tests {
             let mut partition = opened(&[], 0);
             on(&mut partition, role);
             let epochs = LeaderEpochs::new([(0, 0)]);
-            let head = RemotePrefix { local_start: 16, epochs, ..Default::default() };
-            on(&mut partition, Event::StartedFrom(Box::new(head)));
+            let prefix = RemotePrefix { local_start: 16, epochs, ..Default::default() };
+            on(&mut partition, Event::StartedFrom(Box::new(prefix)));
             assert_eq!(partition.check_reason(&term(8)), check_reason);
             assert_eq!(PendingLeaderLog::of(&partition).is_current, check_reason.is_none());
         }
@@ -288,9 +288,9 @@ mod tests {
 
     #[test]
     fn replaces_log_only_when_leader_is_pending() {
-        let head =
+        let prefix =
             RemotePrefix { local_start: 50, epochs: LeaderEpochs::new([(2, 0)]), ..Default::default() };
-        let behind = Event::BehindRemote(Box::new(head));
+        let behind = Event::BehindRemote(Box::new(prefix));
         let mut partition = opened(&[], 0);
         on(&mut partition, Event::BecomePendingLeader { leader_epoch: 4, recovering: false });
         assert!(on(&mut partition, behind.clone()).start_from.is_some());

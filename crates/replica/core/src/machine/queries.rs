@@ -129,15 +129,15 @@ impl Partition {
     /// If a marker with a newer producer epoch was appended in the meantime, as after a transaction timeout,
     /// the producer gets `INVALID_PRODUCER_EPOCH`. Unlike `INVALID_TXN_STATE`, that error is not fatal for
     /// the Java client (KAFKA-19690).
-    pub fn verified(
+    pub fn verification_result(
         &self,
         producer: ProducerId,
         epoch: ProducerEpoch,
         number: u64,
-        answer: ErrorCode,
+        coordinator_error: ErrorCode,
     ) -> ErrorCode {
-        let is_outdated = || self.producers.get().get(producer).is_some_and(|known| known.epoch() > epoch);
-        match self.verifications.get().result(producer, epoch, number, answer) {
+        let is_outdated = || self.producers.get().get(producer).is_some_and(|state| state.epoch() > epoch);
+        match self.verifications.get().result(producer, epoch, number, coordinator_error) {
             ErrorCode::INVALID_TXN_STATE if is_outdated() => ErrorCode::INVALID_PRODUCER_EPOCH,
             result => result,
         }
@@ -154,8 +154,8 @@ impl Partition {
     }
 
     /// Returns the other replicas as the leader knows them. The list is empty on followers.
-    pub fn remotes(&self) -> &[RemoteReplica] {
-        self.leader().map_or(&[], |leader| &leader.remotes)
+    pub fn followers(&self) -> &[RemoteReplica] {
+        self.leader().map_or(&[], |leader| &leader.followers)
     }
 
     /// True if no other replica is guaranteed to keep new records, so that they must be synced to disk.
@@ -226,7 +226,7 @@ impl Partition {
     /// True if this leader has nothing new for the follower until the next append: the follower is in sync
     /// and has all records, and no ISR change is pending. Always false on followers.
     pub fn is_follower_up_to_date(&self, broker: NodeId) -> bool {
-        self.leader().is_some_and(|leader| leader.has_no_news(broker, self.log_end))
+        self.leader().is_some_and(|leader| leader.is_follower_up_to_date(broker, self.log_end))
     }
 
     /// True if the high watermark has reached `end`, but an in-sync follower has not confirmed that offset to
@@ -234,7 +234,10 @@ impl Partition {
     /// records, because the high watermark did not wait for the leader's own sync.
     pub fn is_unconfirmed(&self, end: Offset) -> bool {
         let lacks_fetch = |leader: &Leader| {
-            leader.remotes.iter().any(|remote| remote.log_end < end && leader.isr.contains(&remote.broker))
+            leader
+                .followers
+                .iter()
+                .any(|follower| follower.log_end < end && leader.isr.contains(&follower.broker))
         };
         end <= self.high_watermark && self.leader().is_some_and(lacks_fetch)
     }

@@ -44,25 +44,28 @@ impl Partition {
         }
     }
 
-    /// Lets a follower continue after the remote prefix `head`, if that prefix ends beyond its log.
-    pub(super) fn moved_to_remote(&self, mut head: Box<RemotePrefix>, out: &mut Effects) {
+    /// Lets a follower continue after the remote prefix `prefix`, if that prefix ends beyond its log.
+    pub(super) fn on_moved_to_remote(&self, mut prefix: Box<RemotePrefix>, out: &mut Effects) {
         // The segment may have been uploaded by an earlier leader that had already deleted the records before
         // its first epoch.
-        head.log_start =
-            head.epochs.entries().first().map_or(head.log_start, |(_, first)| head.log_start.max(*first));
-        if self.leader().is_none() && head.local_start > self.position().log_end.max(head.log_start) {
-            head.epochs.truncate_to(head.local_start);
-            head.epochs.advance_start(head.log_start);
-            out.start_from = Some(head);
+        prefix.log_start = prefix
+            .epochs
+            .entries()
+            .first()
+            .map_or(prefix.log_start, |(_, first)| prefix.log_start.max(*first));
+        if self.leader().is_none() && prefix.local_start > self.position().log_end.max(prefix.log_start) {
+            prefix.epochs.truncate_to(prefix.local_start);
+            prefix.epochs.advance_start(prefix.log_start);
+            out.start_from = Some(prefix);
         }
     }
 
-    /// Records that the local log was emptied, and now continues after the remote prefix `head`.
-    pub(super) fn started_from(&mut self, head: RemotePrefix, out: &mut Effects) {
-        self.on_log_reset(head.local_start, out);
-        self.log_start = head.log_start;
-        self.epochs = head.epochs;
-        self.set_producers(head.producers);
+    /// Records that the local log was emptied, and now continues after the remote prefix `prefix`.
+    pub(super) fn on_started_from(&mut self, prefix: RemotePrefix, out: &mut Effects) {
+        self.on_log_reset(prefix.local_start, out);
+        self.log_start = prefix.log_start;
+        self.epochs = prefix.epochs;
+        self.set_producers(prefix.producers);
         // The leader has chosen this remote prefix, so the log counts as up to date. The follower may now
         // join the ISR and be elected before its next Fetch is answered, and must then not mistake a late
         // upload by a former leader for records that it lacks.
@@ -115,15 +118,15 @@ mod tests {
     fn continues_after_the_head_only_when_it_is_ahead() {
         let aborted =
             AbortedTransaction { producer_id: 7, first_offset: 33, last_offset: 44, last_stable_offset: 45 };
-        let head = |local_start| {
+        let prefix = |local_start| {
             let epochs = LeaderEpochs::new([(0, 0), (1, 4), (3, 25), (4, 40)]);
             let producers = ProducerTable::default().at_local_start(local_start, &[aborted]);
             Event::MovedToRemote(Box::new(RemotePrefix { log_start: 6, local_start, epochs, producers }))
         };
         let mut partition = tiered();
-        assert_eq!(on(&mut partition, head(30)).start_from, None);
-        let head = on(&mut partition, head(40)).start_from.expect("the follower lacks remote records");
-        on(&mut partition, Event::StartedFrom(head));
+        assert_eq!(on(&mut partition, prefix(30)).start_from, None);
+        let prefix = on(&mut partition, prefix(40)).start_from.expect("the follower lacks remote records");
+        on(&mut partition, Event::StartedFrom(prefix));
         let epochs = LeaderEpochs::new([(1, 6), (3, 25)]);
         assert_eq!(partition.lineage(), Lineage { epochs, log_start: 6, local_start: 40, log_end: 40 });
         assert_eq!(partition.last_stable_offset(), 33);

@@ -82,18 +82,18 @@ impl Partition {
 
     /// Records that the disk may still mark this replica as having a loss. After a restart, the log would
     /// then be treated as incomplete, so a leader with other replicas commits nothing until
-    /// [`stored`](Self::stored) is called.
+    /// [`on_loss_stored`](Self::on_loss_stored) is called.
     pub fn await_store(&mut self) {
         self.awaits_store = true;
     }
 
-    /// True from [`await_store`](Self::await_store) until [`stored`](Self::stored).
+    /// True from [`await_store`](Self::await_store) until [`on_loss_stored`](Self::on_loss_stored).
     pub fn awaits_store(&self) -> bool {
         self.awaits_store
     }
 
     /// Records that the current value of [`loss`](Self::loss) is on disk.
-    pub fn stored(&mut self, now: Millis, out: &mut Effects) {
+    pub fn on_loss_stored(&mut self, now: Millis, out: &mut Effects) {
         self.awaits_store = false;
         self.publish_if_advanced(now, out);
     }
@@ -113,12 +113,12 @@ impl Partition {
     /// Accepts the loss of the oldest segments, if the leader has none of their records either.
     pub(super) fn accept_start(&mut self, leader_start: Offset, out: &mut Effects) {
         if matches!(self.loss(), Some(LogLoss::Start { .. })) && leader_start >= self.local_start {
-            self.became_prefix(out);
+            self.mark_as_prefix(out);
         }
     }
 
     /// Records that an incomplete log now lacks only its newest records.
-    pub(super) fn became_prefix(&mut self, out: &mut Effects) {
+    pub(super) fn mark_as_prefix(&mut self, out: &mut Effects) {
         if !self.must_resync() {
             return;
         }
@@ -137,7 +137,7 @@ impl Partition {
     /// Other replicas may still have the lost records, and with the old epochs they would wrongly conclude
     /// that their logs equal the leader's. Therefore the replica must not lead if the rewrite has failed on
     /// disk.
-    pub(crate) fn restamped(&mut self, from: Offset, is_done: bool, out: &mut Effects) {
+    pub(crate) fn on_epoch_rewritten(&mut self, from: Offset, is_done: bool, out: &mut Effects) {
         let epoch = self.leader_epoch();
         if is_done {
             self.epochs.truncate_to(from);
@@ -189,7 +189,7 @@ mod tests {
             ineligible: Vec::new(),
             recovering: true,
             brokers: Brokers::default(),
-            rules: PartitionSettings::default(),
+            settings: PartitionSettings::default(),
         };
         on(partition, Event::Lead(term))
     }
@@ -221,9 +221,9 @@ mod tests {
         let mut effects = elect(&mut leader, &[1, 2]);
         assert_eq!((effects.rewrite_epoch_from, leader.loss()), (Some(15), Some(SALVAGED)));
         let mut failed = leader.clone();
-        failed.restamped(15, false, &mut Effects::default());
+        failed.on_epoch_rewritten(15, false, &mut Effects::default());
         assert_eq!((failed.leads(), failed.loss()), (None, Some(SALVAGED)));
-        leader.restamped(15, true, &mut effects);
+        leader.on_epoch_rewritten(15, true, &mut effects);
         assert_eq!((leader.epochs().entries(), leader.loss()), (&[(1, 10), (4, 15)][..], None));
         assert_eq!(
             elect(&mut broken(SALVAGED), &[1]).rewrite_epoch_from,

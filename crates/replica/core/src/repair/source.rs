@@ -79,16 +79,16 @@ impl SourceVerification {
     }
 
     /// Processes a response. Returns whether the source is healthy, or `None` if another Fetch is needed.
-    pub fn answered(&mut self, answer: Result<SourceResponse, ErrorCode>) -> Option<bool> {
-        match (answer, std::mem::take(&mut self.seeks_start)) {
+    pub fn on_response(&mut self, result: Result<SourceResponse, ErrorCode>) -> Option<bool> {
+        match (result, std::mem::take(&mut self.seeks_start)) {
             // The verification would stop at the stale high watermark, and miss later records of which the
             // corrupt replica may have the last intact copy.
             (Ok(SourceResponse { is_stale: true, .. }), _) => return Some(false),
             // A follower may have learned a later log start from an earlier leader.
             (Err(ErrorCode::OFFSET_OUT_OF_RANGE), false) => self.seeks_start = true,
-            (Ok(served), true) if served.log_start > self.next => self.next = served.log_start,
+            (Ok(response), true) if response.log_start > self.next => self.next = response.log_start,
             // These batches are not committed yet, so the source may lack records.
-            (Ok(served), _) if served.last >= Some(served.high_watermark) => return Some(false),
+            (Ok(response), _) if response.last >= Some(response.high_watermark) => return Some(false),
             // A resync fetches all local records of the source, including those that this replica has
             // offloaded, so they must be verified too.
             (Ok(SourceResponse { local_start: Some(start), .. }), false)
@@ -101,10 +101,10 @@ impl SourceVerification {
             (Ok(SourceResponse { local_start, last: None, .. }), false) if Some(self.next) < local_start => {
                 return Some(false);
             }
-            (Ok(served), false) => {
-                let end = served.high_watermark.min(self.end.unwrap_or(Offset::MAX));
+            (Ok(response), false) => {
+                let end = response.high_watermark.min(self.end.unwrap_or(Offset::MAX));
                 self.end = Some(end);
-                self.next = served.last.map_or(end, |last| last.saturating_add(1));
+                self.next = response.last.map_or(end, |last| last.saturating_add(1));
                 return (self.next >= end).then_some(true);
             }
             _ => return Some(false),
@@ -125,7 +125,7 @@ mod tests {
         loop {
             let from = read.offset(10..10, 40);
             offsets.push(from);
-            let answer = if !(log_start..=high_watermark).contains(&from) {
+            let result = if !(log_start..=high_watermark).contains(&from) {
                 Err(ErrorCode::OFFSET_OUT_OF_RANGE)
             } else if corrupt == Some(from) {
                 Err(ErrorCode::KAFKA_STORAGE_ERROR)
@@ -138,7 +138,7 @@ mod tests {
                     last: (from < high_watermark).then_some(from + 9),
                 })
             };
-            if let Some(is_healthy) = read.answered(answer) {
+            if let Some(is_healthy) = read.on_response(result) {
                 return (is_healthy, offsets);
             }
         }
@@ -155,14 +155,14 @@ mod tests {
         let mut read = SourceVerification::default();
         let steps = [(); 4].map(|()| {
             let from = read.offset(0..30, 40);
-            let served = SourceResponse {
+            let response = SourceResponse {
                 log_start: 0,
                 local_start: Some(10),
                 high_watermark: 40,
                 is_stale: false,
                 last: Some(from + 9),
             };
-            (from, read.answered(Ok(served)))
+            (from, read.on_response(Ok(response)))
         });
         assert_eq!(steps, [(30, None), (10, None), (20, None), (30, Some(true))]);
     }
@@ -170,28 +170,28 @@ mod tests {
     #[test]
     fn finds_the_start_when_the_source_has_unconfirmed_batches() {
         let mut read = SourceVerification::default();
-        read.answered(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
-        let served = SourceResponse {
+        read.on_response(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
+        let response = SourceResponse {
             log_start: 20,
             local_start: Some(20),
             high_watermark: 40,
             is_stale: false,
             last: Some(49),
         };
-        assert_eq!((read.answered(Ok(served)), read.offset(10..10, 40)), (None, 20));
+        assert_eq!((read.on_response(Ok(response)), read.offset(10..10, 40)), (None, 20));
     }
 
     #[test]
     fn refuses_the_source_when_its_high_watermark_is_stale() {
         for is_stale in [false, true] {
-            let served = SourceResponse {
+            let response = SourceResponse {
                 log_start: 0,
                 local_start: Some(0),
                 high_watermark: 10,
                 is_stale,
                 last: Some(9),
             };
-            assert_eq!(SourceVerification::default().answered(Ok(served)), Some(!is_stale));
+            assert_eq!(SourceVerification::default().on_response(Ok(response)), Some(!is_stale));
         }
     }
 
@@ -229,6 +229,6 @@ mod tests {
             is_stale: false,
             last: Some(9),
         };
-        assert_eq!(SourceVerification::default().answered(Ok(unconfirmed)), Some(false));
+        assert_eq!(SourceVerification::default().on_response(Ok(unconfirmed)), Some(false));
     }
 }

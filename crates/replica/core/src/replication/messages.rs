@@ -36,21 +36,22 @@ impl Brokers {
 
     /// True if the epoch belongs to an earlier start of the broker. An epoch of -1 is never stale.
     pub(super) fn is_stale(&self, broker: NodeId, epoch: i64) -> bool {
-        let known = self.0.as_ref().and_then(|brokers| brokers.get(&broker));
-        epoch != NO_BROKER_EPOCH && known.is_some_and(|known| known.epoch > epoch)
+        let registration = self.0.as_ref().and_then(|brokers| brokers.get(&broker));
+        epoch != NO_BROKER_EPOCH && registration.is_some_and(|registration| registration.epoch > epoch)
     }
 
     pub(super) fn is_active(&self, broker: NodeId) -> bool {
         let Some(brokers) = &self.0 else { return true };
-        brokers.get(&broker).is_some_and(|known| known.active)
+        brokers.get(&broker).is_some_and(|registration| registration.active)
     }
 
     /// True if the broker may be in sync. `fetched_with` is the broker epoch of its last fetch, or `None` if
     /// it has not fetched.
     pub(super) fn may_join(&self, broker: NodeId, fetched_with: Option<i64>) -> bool {
         let Some(brokers) = &self.0 else { return true };
-        brokers.get(&broker).is_some_and(|known| {
-            known.active && fetched_with.is_some_and(|with| with == NO_BROKER_EPOCH || with == known.epoch)
+        brokers.get(&broker).is_some_and(|registration| {
+            registration.active
+                && fetched_with.is_some_and(|with| with == NO_BROKER_EPOCH || with == registration.epoch)
         })
     }
 }
@@ -86,12 +87,12 @@ pub struct LeaderTerm {
     pub brokers: Brokers,
     /// The settings from the same metadata image as `isr`. The controller chose `isr` for this
     /// `min.insync.replicas`.
-    pub rules: PartitionSettings,
+    pub settings: PartitionSettings,
 }
 
 impl LeaderTerm {
     /// Returns the term of a partition's leader. All arguments must come from the same metadata image.
-    pub fn of(assigned: &Assigned, brokers: Brokers, rules: PartitionSettings) -> Self {
+    pub fn of(assigned: &Assigned, brokers: Brokers, settings: PartitionSettings) -> Self {
         // A cancellation needs no scrub unless it removes an in-sync replica, because it must be able to end
         // a reassignment that is stuck on corruption without an intact copy.
         let may_remove_copy = !assigned.is_reassignment_canceled()
@@ -109,7 +110,7 @@ impl LeaderTerm {
             awaits_scrub: assigned.reassignment_awaits_fsync() && may_remove_copy,
             recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
             brokers,
-            rules,
+            settings,
         }
     }
 }

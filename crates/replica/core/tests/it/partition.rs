@@ -62,7 +62,7 @@ impl Node {
         let batch_info =
             BatchInfo { base_offset, last_offset: base_offset + count - 1, ..self.batch_info(count) };
         let mut effects = Effects::default();
-        self.partition.replicated(self.now, &batch_info, epoch, None, &mut effects);
+        self.partition.on_replicated(self.now, &batch_info, epoch, None, &mut effects);
         self.show(&effects)
     }
 
@@ -95,7 +95,7 @@ impl Node {
                 batch_info.last_offset += base_offset;
                 let mut effects = Effects::default();
                 let times = (self.now, self.now);
-                self.partition.appended(times, &batch_info, Origin::ClientFromZero, None, &mut effects);
+                self.partition.on_appended(times, &batch_info, Origin::ClientFromZero, None, &mut effects);
                 format!("at {base_offset} epoch {leader_epoch}{}", show(&effects))
             }
             Ok(duplicate) => format!("{duplicate:?}"),
@@ -168,7 +168,7 @@ impl Runner for Node {
                     ineligible: args.take_key("withdrawn").map_or(Ok(Vec::new()), list)?,
                     recovering: args.take_key("recovering").map_or(Ok(false), str::parse)?,
                     brokers: self.brokers.clone(),
-                    rules: self.rules(args.take_key("min_isr"))?,
+                    settings: self.rules(args.take_key("min_isr"))?,
                 };
                 out = self.on(Event::Lead(term));
             }
@@ -215,18 +215,24 @@ impl Runner for Node {
                 let transaction_version = args.take_key("version").map_or(Ok(0), str::parse)?;
                 let origin = Origin::Marker { coordinator_epoch: 0, transaction_version };
                 let mut effects = Effects::default();
-                self.partition.appended((self.now, self.now), &batch_info, origin, Some(end), &mut effects);
+                self.partition.on_appended(
+                    (self.now, self.now),
+                    &batch_info,
+                    origin,
+                    Some(end),
+                    &mut effects,
+                );
                 out = show(&effects);
             }
             "verify" => {
                 let producer = args.next_pos().ok_or("producer")?.parse()?;
-                let number = self.partition.verify(producer, 0);
+                let number = self.partition.begin_verification(producer, 0);
                 out = number.map_or("not needed".to_owned(), |number| format!("number {number}"));
             }
             "confirmed" => {
                 let producer = args.next_pos().ok_or("producer")?.parse()?;
                 let number = args.next_pos().ok_or("number")?.parse()?;
-                out = self.partition.verified(producer, 0, number, ErrorCode::NONE).to_string();
+                out = self.partition.verification_result(producer, 0, number, ErrorCode::NONE).to_string();
             }
             "finish" => {
                 let producer = args.next_pos().ok_or("producer")?.parse()?;

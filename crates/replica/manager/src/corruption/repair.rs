@@ -30,9 +30,9 @@ const PAUSE_MS: i64 = 1_000;
 
 /// The repairs in one log dir.
 pub(crate) struct Repairs {
-    parts: Components,
+    components: Components,
     dir: Arc<Dir>,
-    cases: BTreeMap<TopicPartitionId, ReplicaRepair>,
+    repairs: BTreeMap<TopicPartitionId, ReplicaRepair>,
     /// Segments that were verified as a whole, with the time.
     inspected: HashMap<(TopicPartitionId, Offset), Millis>,
 }
@@ -40,9 +40,9 @@ pub(crate) struct Repairs {
 /// The repair of one replica.
 #[derive(Default)]
 struct ReplicaRepair {
-    repair: Repair,
+    machine: Repair,
     /// Corrupt ranges that were logged and are not repaired yet.
-    found: Vec<CorruptRange>,
+    corrupt_ranges: Vec<CorruptRange>,
     /// Corrupt ranges that were logged as having no healthy copy.
     without_healthy_copy: Vec<CorruptRange>,
     /// Base offsets of corrupt segments without an index. Only a resync can replace them.
@@ -50,29 +50,29 @@ struct ReplicaRepair {
 }
 
 impl Repairs {
-    pub(crate) fn new(parts: Components, dir: Arc<Dir>) -> Self {
-        Self { parts, dir, cases: BTreeMap::new(), inspected: HashMap::new() }
+    pub(crate) fn new(components: Components, dir: Arc<Dir>) -> Self {
+        Self { components, dir, repairs: BTreeMap::new(), inspected: HashMap::new() }
     }
 
     /// Does the work that is due. Returns the time in ms until the next work; `None` if no corruption is
     /// known.
     pub(crate) fn run(&mut self) -> Option<i64> {
-        let registry = Arc::clone(&self.parts.registry);
-        let now = self.parts.registry.clock.ticks();
+        let registry = Arc::clone(&self.components.registry);
+        let now = self.components.registry.clock.ticks();
         self.inspected.retain(|_, at| now.since(*at) < INSPECTED_MS);
         for (id, segment) in self.dir.take_suspects() {
             registry.by_id(id).inspect(|replica| self.inspect(replica, segment, now));
         }
         let mut next: Option<Millis> = None;
-        let mut cases = std::mem::take(&mut self.cases);
-        self.dir.counts.corrupt.store(cases.len(), Ordering::Relaxed);
-        cases.retain(|id, case| {
-            let at = registry.by_id(*id).and_then(|replica| self.advance(&replica, case));
+        let mut repairs = std::mem::take(&mut self.repairs);
+        self.dir.scrub_metrics.corrupt.store(repairs.len(), Ordering::Relaxed);
+        repairs.retain(|id, repair| {
+            let at = registry.by_id(*id).and_then(|replica| self.advance(&replica, repair));
             next = next.into_iter().chain(at).min();
             at.is_some()
         });
-        self.dir.counts.corrupt.store(cases.len(), Ordering::Relaxed);
-        self.cases = cases;
+        self.dir.scrub_metrics.corrupt.store(repairs.len(), Ordering::Relaxed);
+        self.repairs = repairs;
         next.map(|at| at.since(registry.clock.ticks()))
     }
 
@@ -93,23 +93,23 @@ impl Repairs {
             while from < end && !self.is_stopped() {
                 match reader.scrub(from, &mut buffer) {
                     Ok(scrubbed) => from = scrubbed.map_or(end, |scrubbed| scrubbed.next),
-                    Err(error) => return self.open_unindexed(replica, &error),
+                    Err(error) => return self.start_unindexed_repair(replica, &error),
                 }
             }
         }
-        if !reader.corruption().is_empty() || replica.with(|owned| owned.producer_state_incomplete) {
-            self.cases.entry(replica.id()).or_default();
+        if !reader.corruption().is_empty() || replica.with(|state| state.producer_state_incomplete) {
+            self.repairs.entry(replica.id()).or_default();
         }
     }
 
     /// Starts a repair for a segment that cannot be read at all, if `error` names one.
-    fn open_unindexed(&mut self, replica: &Replica, error: &StorageError) {
+    fn start_unindexed_repair(&mut self, replica: &Replica, error: &StorageError) {
         let Some(segment) = error.unreadable_segment() else { return };
         if !replica.is_in_service() {
             return;
         }
-        if self.cases.entry(replica.id()).or_default().unindexed.insert(segment) {
-            self.dir.counts.found.add(1);
+        if self.repairs.entry(replica.id()).or_default().unindexed.insert(segment) {
+            self.dir.scrub_metrics.found.add(1);
             tracing::error!(
                 "{} is corrupt: {error}. The segment has no index, so none of its records can be read. The \
                  replica resyncs from a healthy leader if it can. Otherwise stop the broker, and restore or \
@@ -121,25 +121,25 @@ impl Repairs {
 
     /// Carries out the next steps of a repair. Returns the time of the next step; `None` if the repair is
     /// over.
-    fn advance(&self, replica: &Arc<Replica>, case: &mut ReplicaRepair) -> Option<Millis> {
-        let registry = &self.parts.registry;
+    fn advance(&self, replica: &Arc<Replica>, repair: &mut ReplicaRepair) -> Option<Millis> {
+        let registry = &self.components.registry;
         while !self.is_stopped() {
             // Update the eligibility before reading the image, so that no request to become eligible again is
             // sent after the image on which the next step is based.
-            self.parts.assignments.set_ineligible(
+            self.components.assignments.set_ineligible(
                 replica,
                 IneligibleReason::Repair,
-                case.repair.must_leave_isr(),
+                repair.machine.must_leave_isr(),
             );
             let now = registry.clock.ticks();
             let image = registry.image();
             if replica.is_offline() {
                 return (!replica.location().dir.is_offline()).then(|| now.plus(PAUSE_MS));
             }
-            self.log_changes(replica, case);
+            self.log_changes(replica, repair);
             let partition = image.partition_by_id(replica.topic_id, replica.name.partition)?;
             let min_isr = replica.settings.load().min_insync_replicas;
-            let has_corruption = !case.found.is_empty() || !case.unindexed.is_empty();
+            let has_corruption = !repair.corrupt_ranges.is_empty() || !repair.unindexed.is_empty();
             let status = ReplicaStatus::of(
                 registry.node,
                 partition,
@@ -147,32 +147,32 @@ impl Repairs {
                 replica.has_lost_records(),
                 has_corruption,
             );
-            let step = case.repair.next(now, &status);
-            self.parts.assignments.set_ineligible(
+            let step = repair.machine.next(now, &status);
+            self.components.assignments.set_ineligible(
                 replica,
                 IneligibleReason::Repair,
-                case.repair.must_leave_isr(),
+                repair.machine.must_leave_isr(),
             );
             let is_stopped = || self.is_stopped();
-            let mut sources = RepairSources::new(&self.parts, replica, &is_stopped);
+            let mut sources = RepairSources::new(&self.components, replica, &is_stopped);
             match step {
                 Step::Wait(at) if at > now => {
-                    self.log_unrepaired(replica, case);
+                    self.log_unrepaired(replica, repair);
                     return Some(at);
                 }
                 Step::Wait(_) => {}
                 Step::Copy => {
-                    let copied = self.copy(replica, case, &mut sources);
-                    case.repair.copied(registry.clock.ticks(), copied);
+                    let copied = self.copy(replica, repair, &mut sources);
+                    repair.machine.on_copy_result(registry.clock.ticks(), copied);
                 }
                 Step::VerifySource(node) => {
                     let is_healthy = sources.is_healthy(node);
-                    case.repair.source_read(registry.clock.ticks(), node, is_healthy);
+                    repair.machine.on_source_verified(registry.clock.ticks(), node, is_healthy);
                 }
-                Step::Resync => self.begin_resync(replica, case),
+                Step::Resync => self.begin_resync(replica, repair),
                 // Reads may have found more corruption in the meantime.
-                Step::Done if !case.found.is_empty() || !replica.complete_producers() => {
-                    case.repair = Repair::default();
+                Step::Done if !repair.corrupt_ranges.is_empty() || !replica.complete_producers() => {
+                    repair.machine = Repair::default();
                     return Some(now.plus(PAUSE_MS));
                 }
                 Step::Done => return None,
@@ -185,14 +185,14 @@ impl Repairs {
     fn copy(
         &self,
         replica: &Replica,
-        case: &mut ReplicaRepair,
+        repair: &mut ReplicaRepair,
         sources: &mut RepairSources<'_>,
     ) -> RepairResult {
         let reader = Arc::clone(&replica.location().reader);
         let mut copy_all = || {
-            replica.with(|owned| owned.log.as_mut().map_or(Ok(()), Log::restore_files))?;
+            replica.with(|state| state.log.as_mut().map_or(Ok(()), Log::restore_files))?;
             let worst =
-                if case.unindexed.is_empty() { RepairResult::All } else { RepairResult::ContentDiffers };
+                if repair.unindexed.is_empty() { RepairResult::All } else { RepairResult::ContentDiffers };
             reader.corruption().iter().try_fold(worst, |worst, corruption| {
                 Ok::<_, StorageError>(
                     worst.max(reader.repair(corruption, &mut |offset, bytes| sources.copy(offset, bytes))?),
@@ -209,33 +209,36 @@ impl Repairs {
         })
     }
 
-    fn begin_resync(&self, replica: &Replica, case: &mut ReplicaRepair) {
+    fn begin_resync(&self, replica: &Replica, repair: &mut ReplicaRepair) {
         tracing::warn!(
             "{} resyncs from its leader, because the corrupt batches cannot be repaired in place. This is \
              usual for compacted logs",
             replica.name
         );
         replica.on(Event::Resync);
-        self.parts.replication.reset_position(replica);
+        self.components.fetchers.reset_position(replica);
         if replica.location().reader.corruption().is_empty() {
-            let repaired = std::mem::take(&mut case.found).len() + std::mem::take(&mut case.unindexed).len();
-            self.dir.counts.repaired.add(repaired as u64);
+            let repaired = std::mem::take(&mut repair.corrupt_ranges).len()
+                + std::mem::take(&mut repair.unindexed).len();
+            self.dir.scrub_metrics.repaired.add(repaired as u64);
         }
     }
 
     /// Logs and counts the corrupt ranges that have appeared or disappeared since the last call.
-    fn log_changes(&self, replica: &Replica, case: &mut ReplicaRepair) {
+    fn log_changes(&self, replica: &Replica, repair: &mut ReplicaRepair) {
         let reader = Arc::clone(&replica.location().reader);
         let name = &replica.name;
-        let known = reader.corruption();
-        case.unindexed.retain(|base| reader.segments().iter().any(|segment| segment.base_offset == *base));
-        for CorruptRange { offsets, .. } in case.found.extract_if(.., |found| !overlaps(found, &known)) {
+        let current_ranges = reader.corruption();
+        repair.unindexed.retain(|base| reader.segments().iter().any(|segment| segment.base_offset == *base));
+        for CorruptRange { offsets, .. } in
+            repair.corrupt_ranges.extract_if(.., |range| !overlaps(range, &current_ranges))
+        {
             let outcome = if offsets.end > reader.log_start() { "repaired" } else { "deleted the corrupt" };
             tracing::info!("{name}: {outcome} offsets {} to {}", offsets.start, offsets.end - 1);
-            self.dir.counts.repaired.add(1);
+            self.dir.scrub_metrics.repaired.add(1);
         }
-        for corruption in known {
-            if !overlaps(&corruption, &case.found) {
+        for corruption in current_ranges {
+            if !overlaps(&corruption, &repair.corrupt_ranges) {
                 let CorruptRange { segment, bytes, offsets } = &corruption;
                 tracing::error!(
                     "{name} is corrupt: offsets {} to {} cannot be read from {} (bytes {} to {}). The \
@@ -246,18 +249,18 @@ impl Repairs {
                     bytes.start,
                     bytes.end - 1
                 );
-                self.dir.counts.found.add(1);
-                case.found.push(corruption);
+                self.dir.scrub_metrics.found.add(1);
+                repair.corrupt_ranges.push(corruption);
             }
         }
     }
 
     /// Tells the operator, once for each corrupt range, what to do if an attempt has failed to repair it.
-    fn log_unrepaired(&self, replica: &Replica, case: &mut ReplicaRepair) {
+    fn log_unrepaired(&self, replica: &Replica, repair: &mut ReplicaRepair) {
         let reader = Arc::clone(&replica.location().reader);
-        if case.repair.has_failed() {
+        if repair.machine.has_failed() {
             for corruption in reader.corruption() {
-                if !overlaps(&corruption, &case.without_healthy_copy) {
+                if !overlaps(&corruption, &repair.without_healthy_copy) {
                     tracing::error!(
                         "{} has no healthy copy of offsets {} to {} in {}. Reads of them fail, and the repair is tried \
                          again. Start the other replicas, check the object store if the topic is tiered, or restore \
@@ -269,7 +272,7 @@ impl Repairs {
                         reader.segment_path(corruption.segment).display(),
                         replica.location().dir.path().display()
                     );
-                    case.without_healthy_copy.push(corruption);
+                    repair.without_healthy_copy.push(corruption);
                 }
             }
         }

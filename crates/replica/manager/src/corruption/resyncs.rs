@@ -16,67 +16,67 @@ const CHECK_MS: i64 = 500;
 
 /// The resyncs in one log directory.
 pub(crate) struct Resyncs {
-    parts: Components,
+    components: Components,
     dir: Arc<Dir>,
     old_logs: Vec<OldLog>,
 }
 
 impl Resyncs {
-    pub(crate) fn new(parts: Components, dir: Arc<Dir>) -> Self {
-        Self { parts, dir, old_logs: Vec::new() }
+    pub(crate) fn new(components: Components, dir: Arc<Dir>) -> Self {
+        Self { components, dir, old_logs: Vec::new() }
     }
 
     /// Does the work that is due. Returns the time in ms until the next call; `None` if no work is left.
     pub(crate) fn run(&mut self) -> Option<i64> {
-        let Self { parts, dir, old_logs } = self;
-        if parts.registry.generation() == 0 || dir.is_offline() || dir.hangs() {
+        let Self { components, dir, old_logs } = self;
+        if components.registry.generation() == 0 || dir.is_offline() || dir.hangs() {
             return (!dir.is_offline()).then_some(CHECK_MS);
         }
         let mut changed = std::mem::take(&mut *dir.resyncs.changed.lock());
         changed.retain(|id| {
-            parts.registry.by_id(*id).is_some_and(|it| update_eligibility(parts, &it).is_none())
+            components.registry.by_id(*id).is_some_and(|it| update_eligibility(components, &it).is_none())
         });
         let has_failures = !changed.is_empty();
         dir.resyncs.changed.lock().append(&mut changed);
         if !dir.resyncs.is_listed.swap(true, Ordering::AcqRel) {
             *old_logs = dir.ok_or_fail(dir.storage.old_logs()).unwrap_or_default();
         }
-        old_logs.retain(|old| dispose_old_log(parts, dir, old).is_none());
+        old_logs.retain(|old| dispose_old_log(components, dir, old).is_none());
         (has_failures || !old_logs.is_empty()).then_some(CHECK_MS)
     }
 }
 
 /// Makes an incomplete replica ineligible, or a resynced one eligible again. Returns `None` if its disk has
 /// failed to sync.
-fn update_eligibility(parts: &Components, replica: &Replica) -> Option<()> {
-    let image = parts.registry.image();
+fn update_eligibility(components: &Components, replica: &Replica) -> Option<()> {
+    let image = components.registry.image();
     let assigned = image.partition_by_id(replica.topic_id, replica.name.partition);
-    let loss = replica.peek(|owned| owned.partition.loss());
+    let loss = replica.peek(|state| state.partition.loss());
     if loss.is_none() {
         sync(replica)?;
     }
     let must_leave_isr =
         loss.zip(assigned).is_some_and(|(loss, it)| loss.must_be_ineligible(it.replicas.len()));
-    parts.assignments.set_ineligible(replica, IneligibleReason::Loss, must_leave_isr);
+    components.assignments.set_ineligible(replica, IneligibleReason::Loss, must_leave_isr);
     Some(())
 }
 
 /// Syncs the log of a replica, and then the directory's RocksDB store, which records that the replica is no
 /// longer incomplete.
 fn sync(replica: &Replica) -> Option<()> {
-    let place = Arc::clone(&replica.location());
-    replica.on_disk(|| place.reader.sync_up_to(place.reader.log_end()))?;
-    replica.on_disk(|| place.dir.storage.sync_store())
+    let location = Arc::clone(&replica.location());
+    replica.on_disk(|| location.reader.sync_up_to(location.reader.log_end()))?;
+    replica.on_disk(|| location.dir.storage.sync_store())
 }
 
 /// Deletes an old log if the resync has replaced all its records, and otherwise leaves it to the operator.
 /// Returns `None` while the resync is still running.
-fn dispose_old_log(parts: &Components, dir: &Dir, old: &OldLog) -> Option<()> {
-    let replica = parts.registry.by_id(old.id);
+fn dispose_old_log(components: &Components, dir: &Dir, old: &OldLog) -> Option<()> {
+    let replica = components.registry.by_id(old.id);
     let is_replaced = match &replica {
         Some(replica) if replica.is_offline() => return None,
-        Some(replica) => replica.peek(|owned| has_replaced(&owned.partition, owned.is_eligible, old.end))?,
-        None => parts.registry.image().removed_topics.get(old.id.topic).is_some(),
+        Some(replica) => replica.peek(|state| has_replaced(&state.partition, state.is_eligible, old.end))?,
+        None => components.registry.image().removed_topics.get(old.id.topic).is_some(),
     };
     if is_replaced {
         replica.map_or(Some(()), |replica| sync(&replica))?;

@@ -33,12 +33,12 @@ const IDLE_MS: i64 = 1_000;
 const MIN_STEP: u64 = 4 << 10;
 
 /// Starts the scrubber thread of a log directory.
-pub(crate) fn start(dir: &Arc<Dir>, parts: &Components) -> io::Result<()> {
-    let own = Arc::clone(dir);
-    let registry = Arc::clone(&parts.registry);
-    let mut repairs = Repairs::new(parts.clone(), Arc::clone(dir));
-    let mut awaited = AwaitedScrubs::new(parts.clone(), Arc::clone(dir));
-    let mut resyncs = Resyncs::new(parts.clone(), Arc::clone(dir));
+pub(crate) fn start(dir: &Arc<Dir>, components: &Components) -> io::Result<()> {
+    let thread_dir = Arc::clone(dir);
+    let registry = Arc::clone(&components.registry);
+    let mut repairs = Repairs::new(components.clone(), Arc::clone(dir));
+    let mut awaited = AwaitedScrubs::new(components.clone(), Arc::clone(dir));
+    let mut resyncs = Resyncs::new(components.clone(), Arc::clone(dir));
     dir.threads.scrub.start(&format!("log-scrub-{}", dir.number), move || {
         let delay = millis(registry.config().dirs.log_initial_task_delay_ms);
         let mut due = registry.clock.monotonic().saturating_add(delay);
@@ -46,7 +46,7 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Components) -> io::Result<()> {
         loop {
             if registry.config().dirs.scrub_rate > 0 && due <= registry.clock.monotonic() {
                 let began = registry.clock.monotonic();
-                due = began + step(&own, &registry, &mut pass);
+                due = began + step(&thread_dir, &registry, &mut pass);
             }
             let next_step = match registry.config().dirs.scrub_rate {
                 0 => millis(MAX_SLEEP_MS),
@@ -54,14 +54,14 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Components) -> io::Result<()> {
             };
             let next_step = awaited.run().map_or(next_step, |wait| wait.min(next_step));
             let waits = repairs.run().into_iter().chain(resyncs.run());
-            if !own.threads.scrub.alarm.sleep(waits.map(millis).fold(next_step, Duration::min)) {
+            if !thread_dir.threads.scrub.alarm.sleep(waits.map(millis).fold(next_step, Duration::min)) {
                 break;
             }
         }
         if let Some(pass) = pass
-            && !own.is_offline()
+            && !thread_dir.is_offline()
         {
-            pass.save(&own);
+            pass.save(&thread_dir);
         }
     })
 }
@@ -104,7 +104,7 @@ fn step(dir: &Dir, registry: &ReplicaRegistry, current: &mut Option<ScrubPass>) 
         pass.save(dir);
         pass.saved = now;
     }
-    let counts = &dir.counts;
+    let counts = &dir.scrub_metrics;
     counts.scrubbed.add(bytes);
     let progress = if is_over { 1.0 } else { (pass.done as f64 / pass.total.max(1) as f64).min(1.0) };
     counts.progress.store(progress.to_bits(), Ordering::Relaxed);
@@ -125,7 +125,7 @@ fn plan(dir: &Dir, registry: &ReplicaRegistry) -> Result<ScrubPass, i64> {
     let interval_ms = registry.config().dirs.scrub_interval_ms;
     let (began, next) = match dir.ok_or_fail(dir.storage.scrub_position()).ok_or(IDLE_MS)? {
         Some(ScrubPosition { began, next: None }) if (0..interval_ms).contains(&wall.since(began)) => {
-            dir.counts.progress.store(1f64.to_bits(), Ordering::Relaxed);
+            dir.scrub_metrics.progress.store(1f64.to_bits(), Ordering::Relaxed);
             return Err(interval_ms - wall.since(began));
         }
         Some(ScrubPosition { began, next: Some(next) }) => (began, Some(next)),

@@ -20,7 +20,7 @@ const WITNESS_MS: i64 = 4_000;
 #[derive(Default)]
 pub(crate) struct Failover {
     /// Selects the replica on another broker whose disk is watched.
-    witness: usize,
+    witness_index: usize,
     /// Time since which that disk is known to work.
     works_since: Option<Millis>,
     pub(crate) has_marked_ineligible: bool,
@@ -28,51 +28,57 @@ pub(crate) struct Failover {
 
 impl Failover {
     /// Takes the next step for a directory whose disk hangs. May wait some seconds for another broker.
-    pub(crate) fn advance(&mut self, parts: &Components, dir: &Dir) {
-        if !self.has_marked_ineligible && self.has_witness(parts, dir) {
-            mark_ineligible(parts, dir);
+    pub(crate) fn advance(&mut self, components: &Components, dir: &Dir) {
+        if !self.has_marked_ineligible && self.has_witness(components, dir) {
+            mark_ineligible(components, dir);
             self.has_marked_ineligible = true;
         }
         // If the metadata log is on the hung disk, this broker never sees the new leaders, so the
         // controller's response has to serve as the proof that leadership has moved.
         if self.has_marked_ineligible
-            && (parts.assignments.are_confirmed() || parts.connectivity.is_self_fenced())
+            && (components.assignments.are_confirmed() || components.connectivity.is_self_fenced())
         {
-            parts.registry.each_in(dir, |replica| fail_writes(replica, dir));
+            components.registry.each_in(dir, |replica| fail_writes(replica, dir));
         }
     }
 
     /// True if the disk of another in-sync replica has worked for long enough. Without this check, a pause of
     /// shared storage, which affects all brokers at once, would move leaders and only cause duplicates.
-    fn has_witness(&mut self, parts: &Components, dir: &Dir) -> bool {
+    fn has_witness(&mut self, components: &Components, dir: &Dir) -> bool {
         let mut candidates = Vec::new();
-        parts.registry.each_in(dir, |replica| {
-            candidates.extend(others_in_sync(parts, replica).into_iter().map(|node| (replica.clone(), node)));
+        components.registry.each_in(dir, |replica| {
+            candidates
+                .extend(others_in_sync(components, replica).into_iter().map(|node| (replica.clone(), node)));
         });
-        let Some((replica, node)) = candidates.iter().cycle().nth(self.witness) else { return false };
+        let Some((replica, node)) = candidates.iter().cycle().nth(self.witness_index) else { return false };
         // This single request is never canceled, so `is_stopped` always returns false.
-        if !RepairSources::new(parts, replica, &|| false).has_working_disk(*node) {
-            self.witness += 1;
+        if !RepairSources::new(components, replica, &|| false).has_working_disk(*node) {
+            self.witness_index += 1;
             self.works_since = None;
             return false;
         }
-        let now = parts.registry.clock.ticks();
+        let now = components.registry.clock.ticks();
         now.since(*self.works_since.get_or_insert(now)) >= WITNESS_MS
     }
 }
 
-fn others_in_sync(parts: &Components, replica: &Replica) -> Vec<NodeId> {
-    let image = parts.registry.image();
+fn others_in_sync(components: &Components, replica: &Replica) -> Vec<NodeId> {
+    let image = components.registry.image();
     let partition = image.partition_by_id(replica.topic_id, replica.name.partition);
-    partition.iter().flat_map(|it| &it.isr).copied().filter(|node| *node != parts.registry.node).collect()
+    partition
+        .iter()
+        .flat_map(|it| &it.isr)
+        .copied()
+        .filter(|node| *node != components.registry.node)
+        .collect()
 }
 
 /// Makes the replicas of a hung directory ineligible, if their partitions have other in-sync replicas.
-fn mark_ineligible(parts: &Components, dir: &Dir) {
+fn mark_ineligible(components: &Components, dir: &Dir) {
     let mut count = 0;
-    parts.registry.each_in(dir, |replica| {
-        if !others_in_sync(parts, replica).is_empty() {
-            parts.assignments.set_ineligible(replica, IneligibleReason::Hang, true);
+    components.registry.each_in(dir, |replica| {
+        if !others_in_sync(components, replica).is_empty() {
+            components.assignments.set_ineligible(replica, IneligibleReason::Hang, true);
             count += 1;
         }
     });
@@ -94,16 +100,16 @@ fn fail_writes(replica: &Replica, dir: &Dir) {
 /// Replicas hold the same records, so their disks often fill up together. Therefore only a leader makes
 /// itself ineligible, and only while the other replicas can accept writes without it. One replica always
 /// remains for reads and deletions.
-pub(crate) fn follow_disk_space(parts: &Components, dir: &Dir) {
+pub(crate) fn follow_disk_space(components: &Components, dir: &Dir) {
     let is_full = !dir.space().accepts(false);
-    parts.registry.each_in(dir, |replica| {
+    components.registry.each_in(dir, |replica| {
         let has_led = replica.view().is_leader || replica.is_ineligible_for(IneligibleReason::Full);
         let needed = replica.settings.load().min_insync_replicas.max(1);
         // An ineligible replica cannot complete its move to another log directory.
         let must_leave_isr = is_full
             && has_led
-            && others_in_sync(parts, replica).len() >= needed
-            && replica.peek(|owned| owned.future.is_none());
-        parts.assignments.set_ineligible(replica, IneligibleReason::Full, must_leave_isr);
+            && others_in_sync(components, replica).len() >= needed
+            && replica.peek(|state| state.future.is_none());
+        components.assignments.set_ineligible(replica, IneligibleReason::Full, must_leave_isr);
     });
 }

@@ -73,11 +73,11 @@ pub(crate) fn check(dir: &Dir) -> Option<FullDiskUsage> {
         }
         return None;
     }
-    let had_room = reserved || accepted_all;
-    if had_room {
+    let was_not_full = reserved || accepted_all;
+    if was_not_full {
         dir.fail_on_error(dir.storage.free_reserve());
     }
-    let is_new = space.lacked_inodes.swap(lacks_inodes, Ordering::Relaxed) != lacks_inodes || had_room;
+    let is_new = space.lacked_inodes.swap(lacks_inodes, Ordering::Relaxed) != lacks_inodes || was_not_full;
     space.set(accepts, false);
     Some(FullDiskUsage { is_new, used: total.saturating_sub(free), free, lacks_inodes })
 }
@@ -96,8 +96,8 @@ pub(crate) fn report(dir: &Dir, full: &FullDiskUsage, registry: &ReplicaRegistry
         return;
     }
     let mut topics: HashMap<Arc<str>, u64> = HashMap::new();
-    for (name, (_, found)) in unhosted.found.iter().filter(|(_, (own, _))| own.number == dir.number) {
-        *topics.entry(Arc::clone(&name.topic)).or_default() += found.log.reader().size();
+    for (name, (_, loaded)) in unhosted.found.iter().filter(|(_, (own, _))| own.number == dir.number) {
+        *topics.entry(Arc::clone(&name.topic)).or_default() += loaded.log.reader().size();
     }
     registry.each_in(dir, |replica| {
         *topics.entry(Arc::clone(&replica.name.topic)).or_default() += replica.size()

@@ -10,7 +10,7 @@ use crate::{log_dirs::Dir, partition::loss, registry::ReplicaRegistry};
 /// Stores and syncs the loss state of a directory's replicas if an earlier write has failed. Stops at the
 /// first new failure.
 pub(crate) fn retry(dir: &Dir, registry: &ReplicaRegistry) {
-    if !dir.unstored.take() {
+    if !dir.store_retry.take() {
         return;
     }
     let mut stored = Ok(());
@@ -20,10 +20,10 @@ pub(crate) fn retry(dir: &Dir, registry: &ReplicaRegistry) {
         }
     });
     let synced = stored.and_then(|()| dir.storage.sync_store());
-    dir.unstored.retry_unless(synced.is_ok());
+    dir.store_retry.retry_unless(synced.is_ok());
     match synced {
         Ok(()) => registry.each_in(dir, |replica| {
-            dir.unstored.retry_unless(replica.persist_loss_flag() && replica.restore_cutover_markers())
+            dir.store_retry.retry_unless(replica.persist_loss_flag() && replica.restore_cutover_markers())
         }),
         // Reporting the full disk would wake this thread again at once, and cause a busy loop.
         Err(error) if error.is_temporary() => {}

@@ -27,43 +27,50 @@ const BUSY_TICK_MS: i64 = 500;
 const IDLE_TICK_MS: i64 = 1_000;
 
 /// Starts the thread.
-pub(crate) fn start(worker: &BackgroundThread, parts: Components) -> io::Result<()> {
+pub(crate) fn start(worker: &BackgroundThread, components: Components) -> io::Result<()> {
     let alarm = Arc::clone(&worker.alarm);
     worker.start("log-watchdog", move || {
-        let mut ages: Vec<HangDetector> =
-            parts.dirs.opened().iter().map(|_| HangDetector::default()).collect();
-        let mut failovers: Vec<Failover> = ages.iter().map(|_| Failover::default()).collect();
-        let mut before = parts.registry.clock.ticks();
+        let mut detectors: Vec<HangDetector> =
+            components.dirs.opened().iter().map(|_| HangDetector::default()).collect();
+        let mut failovers: Vec<Failover> = detectors.iter().map(|_| Failover::default()).collect();
+        let mut before = components.registry.clock.ticks();
         let mut tick = BUSY_TICK_MS;
         let mut paused_before = 0;
         while alarm.sleep(millis(tick)) {
-            handle_failed_dirs(&parts);
-            let now = parts.registry.clock.ticks();
+            handle_failed_dirs(&components);
+            let now = components.registry.clock.ticks();
             // Time in which the whole process was suspended must not count as slowness of its disks.
             let slept = now.since(std::mem::replace(&mut before, now));
-            let passed = slept.clamp(0, tick);
+            let elapsed_ms = slept.clamp(0, tick);
             // A disk operation that the suspension has delayed may finish only after this check, so the
             // suspension is also taken into account at the next one.
-            let paused = millis((slept - passed).max(std::mem::replace(&mut paused_before, slept - passed)));
-            for dir in parts.dirs.online() {
-                watch(&parts, dir, &mut ages[dir.number], &mut failovers[dir.number], passed);
+            let paused =
+                millis((slept - elapsed_ms).max(std::mem::replace(&mut paused_before, slept - elapsed_ms)));
+            for dir in components.dirs.online() {
+                watch(&components, dir, &mut detectors[dir.number], &mut failovers[dir.number], elapsed_ms);
                 if let Some(warning) = dir.activity.slow.warning(dir.path(), paused, now) {
                     tracing::warn!("{warning}");
                 }
             }
-            tick = if ages.iter().any(HangDetector::is_busy) { BUSY_TICK_MS } else { IDLE_TICK_MS };
+            tick = if detectors.iter().any(HangDetector::is_busy) { BUSY_TICK_MS } else { IDLE_TICK_MS };
         }
     })
 }
 
-/// Updates the state of one directory's disk, `passed` ms after the previous check, and reacts to a hang.
-fn watch(parts: &Components, dir: &Arc<Dir>, ages: &mut HangDetector, failover: &mut Failover, passed: i64) {
-    if ages.update(&dir.activity, passed) {
+/// Updates the state of one directory's disk, `elapsed_ms` ms after the previous check, and reacts to a hang.
+fn watch(
+    components: &Components,
+    dir: &Arc<Dir>,
+    detector: &mut HangDetector,
+    failover: &mut Failover,
+    elapsed_ms: i64,
+) {
+    if detector.update(&dir.activity, elapsed_ms) {
         dir.probe();
     }
     let before = dir.activity.state();
-    let timeout_ms = parts.registry.config().dirs.hang_timeout_ms;
-    let state = ages.next_state(before, timeout_ms);
+    let timeout_ms = components.registry.config().dirs.hang_timeout_ms;
+    let state = detector.next_state(before, timeout_ms);
     if state != before {
         dir.activity.set_state(state);
         if state == DiskState::Hung {
@@ -75,7 +82,7 @@ fn watch(parts: &Components, dir: &Arc<Dir>, ages: &mut HangDetector, failover: 
     // records with acks=0.
     let helps = || {
         failover.has_marked_ineligible
-            || parts.dirs.online().any(|it| it.activity.state() == DiskState::Healthy)
+            || components.dirs.online().any(|it| it.activity.state() == DiskState::Healthy)
     };
     dir.activity.fails_producers.store(state == DiskState::Hung && helps(), Ordering::Release);
     match state {
@@ -87,18 +94,18 @@ fn watch(parts: &Components, dir: &Arc<Dir>, ages: &mut HangDetector, failover: 
                  on this broker until it answers. Check the disk and the kernel's log",
                 dir.path().display()
             );
-            parts.registry.each_in(dir, |replica| replica.wake_all());
-            parts.registry.next_generation();
+            components.registry.each_in(dir, |replica| replica.wake_all());
+            components.registry.next_generation();
         }
-        DiskState::Hung => failover.advance(parts, dir),
+        DiskState::Hung => failover.advance(components, dir),
         DiskState::Stalled => {}
     }
-    parts.replication.replace_fetchers_in(dir.number);
+    components.fetchers.replace_fetchers_in(dir.number);
 }
 
 /// Takes the replicas of newly failed directories out of service.
-pub(crate) fn handle_failed_dirs(parts: &Components) {
-    let Components { registry, dirs, assignments, .. } = parts;
+pub(crate) fn handle_failed_dirs(components: &Components) {
+    let Components { registry, dirs, assignments, .. } = components;
     let failed = dirs.take_failed();
     if failed.is_empty() {
         return;

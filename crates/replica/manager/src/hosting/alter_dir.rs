@@ -21,7 +21,7 @@ const FUTURE_SUFFIX: usize = 1 + 32 + 7;
 impl Hosting {
     /// Moves a replica to a log dir. See `ReplicaManager::alter_log_dir`.
     pub(crate) fn alter_log_dir(&mut self, name: &TopicPartition, path: &str) -> Result<(), ErrorCode> {
-        let Components { registry, dirs, moves, .. } = self.parts.clone();
+        let Components { registry, dirs, moves, .. } = self.components.clone();
         if name.topic.len() > MAX_NAME || name.to_string().len() + FUTURE_SUFFIX > MAX_NAME {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
@@ -45,10 +45,10 @@ impl Hosting {
         };
         // A log whose files contradict their checkpoint is represented by an empty placeholder, and a move
         // would copy only that.
-        if replica.is_offline() || replica.is_stuck() || replica.peek(|owned| owned.partition.must_resync()) {
+        if replica.is_offline() || replica.is_stuck() || replica.peek(|state| state.partition.must_resync()) {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        match replica.with(|owned| owned.future.clone()) {
+        match replica.with(|state| state.future.clone()) {
             Some(future) if Arc::ptr_eq(&future.dir, to) => return Ok(()),
             Some(future) if future.dir.hangs() => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
             // Cancel the move to another directory, and delete its future log.

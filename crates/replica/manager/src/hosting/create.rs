@@ -37,7 +37,7 @@ impl Hosting {
         assigned: &Assigned,
         settings: &Arc<TopicConfig>,
     ) -> Option<Arc<Replica>> {
-        let Components { registry, assignments, moves, .. } = self.parts.clone();
+        let Components { registry, assignments, moves, .. } = self.components.clone();
         let name = TopicPartition { topic: Arc::clone(&topic.name), partition: number };
         let assigned_dir = assigned.directory_of(registry.node).unwrap_or_default();
         if self.logs.corrupt.contains(&name) {
@@ -46,34 +46,35 @@ impl Hosting {
             }
             return None;
         }
-        let found = match self.logs.found.remove(&name) {
-            Some((dir, found)) => claim(&dir, found, topic)?.map(|found| (dir, found)),
+        let loaded = match self.logs.found.remove(&name) {
+            Some((dir, loaded)) => claim(&dir, loaded, topic)?.map(|loaded| (dir, loaded)),
             None => self.claim_future(&name, topic.id, assigned_dir),
         };
         // For an ineligible replica, the metadata has a placeholder instead of the log's directory. That
         // alone is no sign of a loss, except if the log is missing at startup, because it may have been on a
         // disk that is gone.
-        let is_explained = assigned_dir == directory::INELIGIBLE && (found.is_some() || !self.first);
-        let (dir, LoadedLog { mut log, producers }) = match found {
-            Some(found) => found,
+        let is_explained =
+            assigned_dir == directory::INELIGIBLE && (loaded.is_some() || !self.is_first_image);
+        let (dir, LoadedLog { mut log, producers }) = match loaded {
+            Some(loaded) => loaded,
             None => self.create_log(name.clone(), topic.id, assigned, settings)?,
         };
         log.update_config(log_config(settings, number));
         let loss = self.loss_of(&name, &log, if is_explained { directory::UNASSIGNED } else { assigned_dir });
         dir.fail_on_error(log.set_loss(loss));
         // A log that an election has just salvaged is counted already.
-        self.losses.add(loss.is_some_and(|loss| self.first || loss == LogLoss::End).into());
+        self.losses.add(loss.is_some_and(|loss| self.is_first_image || loss == LogLoss::End).into());
         let future = self.take_future(&dir, &log);
         let partition = Partition::new(
             registry.node,
-            self.rules(settings, number),
+            self.partition_settings(settings, number),
             (log.log_start(), log.log_end()),
             log.checkpointed_high_watermark().unwrap_or(log.log_start()),
             LeaderEpochs::new(log.epochs()),
             producers,
         )
         .with_remote_start(log.remote_start())
-        .after_restart(self.first && !dir.storage.was_clean(), loss);
+        .after_restart(self.is_first_image && !dir.storage.was_clean(), loss);
         let settings = Arc::clone(settings);
         let clock = Arc::clone(&registry.clock);
         let remote = Arc::clone(&registry.remote);
@@ -87,7 +88,7 @@ impl Hosting {
         if replica.syncs_at_once() || assigned.adding_replicas_catching_up().any(|node| node == registry.node)
         {
             // The last process may have been killed between a write and its sync.
-            replica.with(|owned| owned.log.as_mut().and_then(|log| replica.on_disk(|| log.flush())));
+            replica.with(|state| state.log.as_mut().and_then(|log| replica.on_disk(|| log.flush())));
         }
         replica.drop_remote_if_switched_off(false);
         if let Some(future) = future {
@@ -102,22 +103,22 @@ impl Hosting {
     /// The replica has marked itself ineligible, so only an unclean election can have chosen it, which counts
     /// as the operator's consent to losing records.
     pub(super) fn salvage_if_elected(&mut self, replica: &Replica, assigned: &Assigned) -> bool {
-        let node = self.parts.registry.node;
+        let node = self.components.registry.node;
         let is_elected =
             assigned.leader == node && assigned.directory_of(node) == Some(directory::INELIGIBLE);
         if !is_elected || replica.is_stuck() || replica.location().dir.is_offline() {
             return false;
         }
         let dir = Arc::clone(&replica.location().dir);
-        let salvaged = replica.with(|owned| match owned.log.as_ref().filter(|log| log.is_closed()) {
+        let salvaged = replica.with(|state| match state.log.as_ref().filter(|log| log.is_closed()) {
             Some(closed) => dir.activity.run_long(|| startup::salvage(closed, &dir)),
             None => Ok(None),
         });
         let salvaged =
             salvaged.inspect_err(|error| tracing::error!("{} stays closed: {error}", replica.name));
-        let Ok(Some(found)) = salvaged else { return false };
+        let Ok(Some(loaded)) = salvaged else { return false };
         replica.retire(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        self.logs.found.insert(replica.name.clone(), (dir, found));
+        self.logs.found.insert(replica.name.clone(), (dir, loaded));
         true
     }
 
@@ -128,7 +129,8 @@ impl Hosting {
             let is_meant = missing.topic_id.is_zero() || missing.topic_id == log.topic_id();
             is_meant && log.log_end() < missing.synced
         });
-        let is_known = |id| self.parts.dirs.opened().iter().any(|dir| dir.id().is_none_or(|own| own == id));
+        let is_known =
+            |id| self.components.dirs.opened().iter().any(|dir| dir.id().is_none_or(|own| own == id));
         let has_dir =
             [directory::UNASSIGNED, directory::MIGRATING].contains(&assigned_dir) || is_known(assigned_dir);
         let what = match log.loss() {
@@ -151,12 +153,12 @@ impl Hosting {
         assigned: &Assigned,
         settings: &TopicConfig,
     ) -> Option<(Arc<Dir>, LoadedLog)> {
-        let node = self.parts.registry.node;
+        let node = self.components.registry.node;
         let Some(dir) = self.choose_dir(&name, assigned.directory_of(node).unwrap_or_default()) else {
-            if self.parts.dirs.online().any(|dir| dir.hangs()) {
+            if self.components.dirs.online().any(|dir| dir.hangs()) {
                 if assigned.has_other_isr_member(node) {
                     let id = TopicPartitionId { topic, partition: name.partition };
-                    self.parts.assignments.assign(id, directory::INELIGIBLE);
+                    self.components.assignments.assign(id, directory::INELIGIBLE);
                 }
                 self.pending_creations.insert(name);
             }
@@ -185,10 +187,10 @@ impl Hosting {
             // the new one.
             return None;
         }
-        let config = self.parts.registry.config();
+        let config = self.components.registry.config();
         let preferred = self.preferred.get(name).copied();
         self.count_logs();
-        let dir = self.parts.dirs.choose(&config, name, assigned_dir, preferred, &self.log_counts)?;
+        let dir = self.components.dirs.choose(&config, name, assigned_dir, preferred, &self.log_counts)?;
         self.log_counts[dir.number] += 1;
         Some(Arc::clone(dir))
     }
@@ -207,7 +209,7 @@ impl Hosting {
         assigned_dir: Uuid,
     ) -> Option<(Arc<Dir>, LoadedLog)> {
         let (dir, log) = self.logs.futures.get(name)?;
-        let is_expected = dir.id() == Some(assigned_dir) || self.parts.dirs.failed() == 0;
+        let is_expected = dir.id() == Some(assigned_dir) || self.components.dirs.offline_count() == 0;
         if !is_expected || dir.is_offline() || log.topic_id() != topic {
             return None;
         }
@@ -253,9 +255,9 @@ impl Hosting {
     /// assigned to this broker again. The controller knows the directory of the new log, unless this broker
     /// stopped before it could report it. In that case, the log with the later records is kept.
     pub(super) fn keep_duplicates_as_strays(&mut self, image: &Image) {
-        let node = self.parts.registry.node;
-        let is_assigned = |(dir, found): &(Arc<Dir>, LoadedLog)| {
-            let name = found.log.partition();
+        let node = self.components.registry.node;
+        let is_assigned = |(dir, loaded): &(Arc<Dir>, LoadedLog)| {
+            let name = loaded.log.partition();
             let assigned = image.partition(&name.topic, name.partition).and_then(|it| it.directory_of(node));
             assigned.is_some() && assigned == dir.id()
         };
@@ -280,11 +282,11 @@ impl Hosting {
     /// deleted, or moved to other brokers, while this broker was down. A future log stays if the log that it
     /// copies may be in an offline directory.
     pub(super) fn keep_unassigned_as_strays(&mut self) {
-        for (_, (dir, found)) in std::mem::take(&mut self.logs.found) {
-            keep_as_stray(&dir, found.log, "this partition is not assigned to this broker");
+        for (_, (dir, loaded)) in std::mem::take(&mut self.logs.found) {
+            keep_as_stray(&dir, loaded.log, "this partition is not assigned to this broker");
         }
-        let image = self.parts.registry.image();
-        let node = self.parts.registry.node;
+        let image = self.components.registry.image();
+        let node = self.components.registry.node;
         self.logs.missing.retain(|name, (dir, _)| {
             let is_assigned =
                 image.partition(&name.topic, name.partition).is_some_and(|one| one.is_replica(node));
@@ -305,19 +307,19 @@ impl Hosting {
 
 /// Checks that a log that was found on disk belongs to `topic`. Returns `Some(None)` if it belongs to another
 /// topic and was turned into a stray directory, and `None` if the disk failed.
-fn claim(dir: &Dir, mut found: LoadedLog, topic: &Topic) -> Option<Option<LoadedLog>> {
-    let name = found.log.partition().clone();
-    let id = found.log.topic_id();
+fn claim(dir: &Dir, mut loaded: LoadedLog, topic: &Topic) -> Option<Option<LoadedLog>> {
+    let name = loaded.log.partition().clone();
+    let id = loaded.log.topic_id();
     if id == TopicId::ZERO {
         tracing::warn!("{name} has lost its partition.metadata: it is assigned to topic id {}", topic.id);
-        dir.ok_or_fail(found.log.adopt(topic.id))?;
+        dir.ok_or_fail(loaded.log.adopt(topic.id))?;
     } else if id != topic.id {
         // A topic of the same name was deleted while this broker was down.
         let why = format!("it has the topic id {id}, but the topic of this name has the id {}", topic.id);
-        keep_as_stray(dir, found.log, &why);
+        keep_as_stray(dir, loaded.log, &why);
         return Some(None);
     }
-    Some(Some(found))
+    Some(Some(loaded))
 }
 
 /// Renames a log that does not belong here to a stray directory. It may have the only copy of the data, so

@@ -11,11 +11,16 @@ use crate::{PendingLeader, Replica};
 
 impl Hosting {
     pub(super) fn term(&self, replica: &Replica, assigned: &Assigned, settings: &TopicConfig) -> LeaderTerm {
-        LeaderTerm::of(assigned, self.brokers.clone(), self.rules(settings, replica.name.partition))
+        LeaderTerm::of(
+            assigned,
+            self.brokers.clone(),
+            self.partition_settings(settings, replica.name.partition),
+        )
     }
 
     /// Makes an elected replica the leader. If its log may be behind remote storage, it instead becomes a
-    /// pending leader, which serves nothing until [`release`](Self::release) is called.
+    /// pending leader, which serves nothing until [`activate_pending_leader`](Self::activate_pending_leader)
+    /// is called.
     pub(super) fn lead_or_await_remote_check(
         &mut self,
         replica: &Arc<Replica>,
@@ -23,13 +28,13 @@ impl Hosting {
         term: LeaderTerm,
     ) {
         let has_backup =
-            replica.is_backed_up() && self.parts.registry.config().remote.backup_interval_ms >= 0;
+            replica.is_backed_up() && self.components.registry.config().remote.backup_interval_ms >= 0;
         let may_be_tiered = replica.tiering().is_some()
             || (self.untiered_with_remote_data.contains(&replica.topic_id) && replica.ignores_bucket());
         let has_remote = (has_backup || may_be_tiered) && replica.remote().is_some();
         let is_added = self.changes.added.contains(&replica.id());
         let Some(check_reason) =
-            replica.with(|owned| owned.partition.remote_check_reason(&term, has_remote, is_added))
+            replica.with(|state| state.partition.remote_check_reason(&term, has_remote, is_added))
         else {
             return self.lead(replica, assigned, term);
         };
@@ -45,9 +50,9 @@ impl Hosting {
     }
 
     /// Lets a pending leader serve clients, unless its leader epoch has ended or its disk hangs.
-    pub(crate) fn release(&mut self, pending_leader: &PendingLeader) {
+    pub(crate) fn activate_pending_leader(&mut self, pending_leader: &PendingLeader) {
         let PendingLeader { replica, leader_epoch, .. } = pending_leader;
-        let image = self.parts.registry.image();
+        let image = self.components.registry.image();
         let Some(assigned) = image.partition_by_id(replica.topic_id, replica.name.partition) else { return };
         if self.closed
             || !pending_leader.is_still_pending()
@@ -57,7 +62,7 @@ impl Hosting {
             return;
         }
         self.lead(replica, assigned, self.term(replica, assigned, &replica.settings()));
-        self.parts.registry.next_generation();
+        self.components.registry.next_generation();
         self.report_changes();
     }
 
@@ -76,7 +81,7 @@ impl Hosting {
             replica.location().dir.request_scrub(replica.id());
         }
         if assigned.replicas.len() > 1 {
-            self.parts.in_sync.add_leader(replica);
+            self.components.alter_partition.add_leader(replica);
         }
     }
 }

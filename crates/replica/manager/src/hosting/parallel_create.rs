@@ -55,19 +55,21 @@ impl Hosting {
                 continue;
             };
             self.preferred.remove(name);
-            let found = LoadedLog { log, producers: Default::default() };
-            self.logs.found.insert(name.clone(), (Arc::clone(dir), found));
+            let loaded = LoadedLog { log, producers: Default::default() };
+            self.logs.found.insert(name.clone(), (Arc::clone(dir), loaded));
         }
     }
 
     /// Chooses a directory for each new partition without a log. Returns nothing if there are too few.
     fn plan(&mut self, topic: &Topic, hosted: Option<&HostedTopic>) -> Vec<PlannedLog> {
-        let node = self.parts.registry.node;
+        let node = self.components.registry.node;
         let is_new = |number, assigned: &Assigned| {
             assigned.is_replica(node) && hosted.is_none_or(|topic| topic.partition(number).is_none())
         };
         // If a directory is offline, `create` must decide for each partition whether its log may be there.
-        if self.parts.dirs.failed() > 0 || topic.iter().filter(|(n, new)| is_new(*n, new)).count() < MANY {
+        if self.components.dirs.offline_count() > 0
+            || topic.iter().filter(|(n, new)| is_new(*n, new)).count() < MANY
+        {
             return Vec::new();
         }
         let mut planned = Vec::new();

@@ -12,8 +12,8 @@ use ottla_storage::Log;
 use super::{Hosting, create::keep_as_stray};
 use crate::{HostedTopic, Replica, log_dirs::Dir, replication::fetcher::FollowedLeader};
 
-fn dispose(why: RemovalReason, dir: &Dir, log: Log) {
-    if why.deletes_log() {
+fn dispose(reason: RemovalReason, dir: &Dir, log: Log) {
+    if reason.deletes_log() {
         dir.remove(log);
     } else {
         keep_as_stray(dir, log, "the metadata lacks this replica, but shows no deletion or reassignment");
@@ -23,7 +23,7 @@ fn dispose(why: RemovalReason, dir: &Dir, log: Log) {
 impl Hosting {
     /// Removes the replicas that this broker no longer holds.
     pub(super) fn remove_replicas(&mut self, delta: &TopicsDelta) {
-        let registry = Arc::clone(&self.parts.registry);
+        let registry = Arc::clone(&self.components.registry);
         let image = registry.image();
         let mut remaining = Vec::new();
         let mut removed = Vec::new();
@@ -50,27 +50,27 @@ impl Hosting {
         // The registry changes first, because requests that wait for a removed replica look it up again, and
         // must not find it.
         registry.replace(remaining);
-        for (replica, why) in removed {
-            self.remove(&replica, why);
+        for (replica, reason) in removed {
+            self.remove(&replica, reason);
             self.changes.following.push((replica, FollowedLeader::NONE));
         }
     }
 
     /// Shuts a replica down, and deletes its log or keeps it as a stray directory. If its disk hangs, this is
     /// postponed.
-    pub(super) fn remove(&mut self, replica: &Arc<Replica>, why: RemovalReason) {
+    pub(super) fn remove(&mut self, replica: &Arc<Replica>, reason: RemovalReason) {
         let copy_hangs =
-            || replica.with(|owned| owned.future.as_ref().is_some_and(|future| future.dir.hangs()));
+            || replica.with(|state| state.future.as_ref().is_some_and(|future| future.dir.hangs()));
         if replica.is_stuck() || copy_hangs() {
-            return self.pending_removals.push((Arc::clone(replica), why));
+            return self.pending_removals.push((Arc::clone(replica), reason));
         }
-        if let Some(future) = replica.with(|owned| owned.future.take())
+        if let Some(future) = replica.with(|state| state.future.take())
             && let Some(log) = future.take()
         {
-            dispose(why, &future.dir, log);
+            dispose(reason, &future.dir, log);
         }
-        if let Some(log) = replica.retire(why.error()) {
-            dispose(why, &replica.location().dir, log);
+        if let Some(log) = replica.retire(reason.error()) {
+            dispose(reason, &replica.location().dir, log);
         }
     }
 }

@@ -37,7 +37,7 @@ impl<T: ?Sized> UpkeepSchedule<T> {
     }
 
     /// Counts an append.
-    pub(crate) fn appended(&self, bytes: usize) {
+    pub(crate) fn record_append(&self, bytes: usize) {
         let before = self.bytes_since_checkpoint.fetch_add(bytes as u64, Ordering::Relaxed);
         if before < self.checkpoint_bytes && before + bytes as u64 >= self.checkpoint_bytes {
             self.alarm.ring();
@@ -129,9 +129,9 @@ mod tests {
     fn wakes_upkeep_when_a_checkpoint_is_due() {
         let alarm: Arc<Alarm> = Arc::default();
         let agenda = UpkeepSchedule::<i64>::new(Arc::clone(&alarm), 100);
-        agenda.appended(60);
+        agenda.record_append(60);
         assert!(!agenda.needs_checkpoint());
-        agenda.appended(60);
+        agenda.record_append(60);
         assert!(agenda.needs_checkpoint());
         assert!(alarm.sleep(Duration::MAX), "the alarm has rung, so this does not sleep");
         agenda.begin_checkpoint();

@@ -41,14 +41,14 @@ pub(crate) struct Dir {
     pub(crate) syncer: Syncer,
     pub(crate) acks_all_fsync: AcksAllFsync,
     /// Work that appends leave to the upkeep thread, which runs the directory's periodic jobs.
-    pub(crate) agenda: UpkeepSchedule<dyn SyncTarget>,
+    pub(crate) upkeep_schedule: UpkeepSchedule<dyn SyncTarget>,
     pub(crate) activity: DiskActivity,
     pub(crate) threads: Threads,
-    pub(crate) counts: ScrubMetrics,
+    pub(crate) scrub_metrics: ScrubMetrics,
     /// The memory budget for producer state, which all directories share.
     pub(crate) producer_memory: ProducerMemory,
     pub(crate) resyncs: resync_requests::ResyncNotifications,
-    pub(crate) unstored: StoreRetryFlag,
+    pub(crate) store_retry: StoreRetryFlag,
     /// Replicas whose reads have failed, with the base offset of the segment.
     suspects: Mutex<BTreeSet<(TopicPartitionId, Offset)>>,
     /// Leaders whose reassignment waits for a scrub.
@@ -127,13 +127,13 @@ impl Dir {
             storage,
             syncer,
             acks_all_fsync: options.config.dirs.acks_all_fsync,
-            agenda: UpkeepSchedule::new(Arc::clone(&threads.upkeep.alarm), options.checkpoint_bytes),
+            upkeep_schedule: UpkeepSchedule::new(Arc::clone(&threads.upkeep.alarm), options.checkpoint_bytes),
             activity,
             threads,
-            counts: ScrubMetrics::default(),
+            scrub_metrics: ScrubMetrics::default(),
             producer_memory: ProducerMemory::new(options, clock),
             resyncs: Default::default(),
-            unstored: Default::default(),
+            store_retry: Default::default(),
             suspects: Mutex::default(),
             scrub_requests: Mutex::default(),
             health,
@@ -323,13 +323,13 @@ impl Dirs {
         }
     }
 
-    /// Returns the `directory.id` of every opened directory for which `wanted` returns true.
-    pub(crate) fn ids(&self, wanted: impl Fn(&Dir) -> bool) -> Vec<Uuid> {
-        self.opened.iter().filter(|dir| wanted(dir)).filter_map(|dir| dir.id()).collect()
+    /// Returns the `directory.id` of every opened directory for which `filter` returns true.
+    pub(crate) fn ids(&self, filter: impl Fn(&Dir) -> bool) -> Vec<Uuid> {
+        self.opened.iter().filter(|dir| filter(dir)).filter_map(|dir| dir.id()).collect()
     }
 
     /// Returns the number of offline directories.
-    pub(crate) fn failed(&self) -> usize {
+    pub(crate) fn offline_count(&self) -> usize {
         self.unopened.len() + self.opened.len() - self.online().count()
     }
 
@@ -342,7 +342,7 @@ impl Dirs {
 
     /// Publishes the number of offline directories, once their replicas are out of service.
     pub(crate) fn publish_failures(&self) {
-        self.failures.send_replace(self.failed());
+        self.failures.send_replace(self.offline_count());
     }
 
     pub(crate) fn watch_failures(&self) -> watch::Receiver<usize> {
@@ -376,7 +376,7 @@ impl Dirs {
         counts: &[usize],
     ) -> Option<&Arc<Dir>> {
         let chosen = self.online().find(|dir| dir.id() == Some(assigned));
-        if chosen.is_none() && assigned != directory::UNASSIGNED && self.failed() > 0 {
+        if chosen.is_none() && assigned != directory::UNASSIGNED && self.offline_count() > 0 {
             tracing::warn!("{name} is not created: its log may be in a log dir that is offline");
             return None;
         }

@@ -32,10 +32,10 @@ impl Default for DiskSpace {
 }
 
 impl DiskSpace {
-    /// True if the log directory accepts an append. `needed` is true for appends by coordinators and
+    /// True if the log directory accepts an append. `is_internal` is true for appends by coordinators and
     /// followers.
-    pub(crate) fn accepts(&self, needed: bool) -> bool {
-        let most = if needed { AllowedAppends::InternalOnly } else { AllowedAppends::All };
+    pub(crate) fn accepts(&self, is_internal: bool) -> bool {
+        let most = if is_internal { AllowedAppends::InternalOnly } else { AllowedAppends::All };
         self.accepts.load(Ordering::Relaxed) <= most as u8
     }
 

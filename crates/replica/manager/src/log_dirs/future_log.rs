@@ -119,19 +119,19 @@ impl FutureLog {
         // The log start offset of the copy must be durable before the old log is removed.
         self.dir.ok_or_fail(self.dir.storage.sync_store())?;
         // If the old directory fails now, the move can continue, because the copy is complete.
-        let aside = from.ok_or_fail(from.storage.rename_for_replacement(old));
-        if aside.is_none() && !from.is_offline() {
+        let renamed_path = from.ok_or_fail(from.storage.rename_for_replacement(old));
+        if renamed_path.is_none() && !from.is_offline() {
             // The disk is full, or file descriptors ran out. Promoting the copy anyway would leave two logs
             // for the partition at the next startup.
             return None;
         }
         if self.dir.ok_or_fail(self.dir.storage.promote(log)).is_none() {
-            if let Some(aside) = &aside {
-                from.fail_on_error(from.storage.revert_replacement(old, aside));
+            if let Some(renamed_path) = &renamed_path {
+                from.fail_on_error(from.storage.revert_replacement(old, renamed_path));
             }
             return None;
         }
-        Some((slot.take()?, aside))
+        Some((slot.take()?, renamed_path))
     }
 }
 
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn syncs_entire_copy_before_the_old_log_is_put_aside() {
         let places = [(); 2].map(|()| tempfile::tempdir().expect("a dir"));
-        let [here, there] = places.each_ref().map(|place| dir(place.path()));
+        let [here, there] = places.each_ref().map(|location| dir(location.path()));
         let name = TopicPartition::new("t", 0);
         let mut log = here.storage.create_log(&name, TopicId::METADATA, Arc::default()).expect("created");
         let copy = there.storage.create_future(&name, TopicId::METADATA, Arc::default()).expect("created");

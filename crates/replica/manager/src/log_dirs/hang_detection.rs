@@ -63,7 +63,7 @@ pub(crate) struct DiskActivity {
 /// Sequence numbers of the last probe that was requested and of the last one that completed.
 #[derive(Clone, Copy, Default)]
 struct Probes {
-    asked: u64,
+    requested: u64,
     done: u64,
 }
 
@@ -79,16 +79,16 @@ impl DiskActivity {
 
     /// Runs a short write that a client or a leader waits for. If it takes long, the disk counts as stalled.
     pub(crate) fn run_write<R>(&self, work: impl FnOnce() -> R) -> R {
-        self.awaited(DiskCall::Write, || on_disk(work))
+        self.run_tracked(DiskCall::Write, || on_disk(work))
     }
 
     /// Same as [`run_write`](Self::run_write) for a sync, which always waits for the disk.
     pub(crate) fn sync<R>(&self, work: impl FnOnce() -> R) -> R {
-        self.awaited(DiskCall::Sync, || block_in_place(work))
+        self.run_tracked(DiskCall::Sync, || block_in_place(work))
     }
 
     /// Counts `work` as a running operation, so that the watchdog sees how long it takes.
-    fn awaited<R>(&self, call: DiskCall, work: impl FnOnce() -> R) -> R {
+    fn run_tracked<R>(&self, call: DiskCall, work: impl FnOnce() -> R) -> R {
         let running = &self.running[self.generation.load(Ordering::Relaxed)];
         running.fetch_add(1, Ordering::Relaxed);
         self.mark_in_use();
@@ -119,24 +119,24 @@ impl DiskActivity {
     /// Requests a probe and returns its sequence number.
     pub(crate) fn ask_for_probe(&self) -> u64 {
         let mut probes = self.probes.lock();
-        probes.asked += 1;
-        probes.asked
+        probes.requested += 1;
+        probes.requested
     }
 
     /// Runs `probe` if one is requested.
     pub(crate) fn probe_if_asked(&self, probe: impl FnOnce()) {
-        let Probes { asked, done } = *self.probes.lock();
-        if asked > done {
+        let Probes { requested, done } = *self.probes.lock();
+        if requested > done {
             self.slow.measure(DiskCall::Sync, probe);
-            self.probes.lock().done = asked;
+            self.probes.lock().done = requested;
             self.probed.notify_all();
         }
     }
 
-    /// Waits until the probe with this sequence number has completed, or until `gives_up` returns true.
-    pub(crate) fn wait_for_probe(&self, number: u64, gives_up: impl Fn() -> bool) {
+    /// Waits until the probe with this sequence number has completed, or until `should_stop` returns true.
+    pub(crate) fn wait_for_probe(&self, number: u64, should_stop: impl Fn() -> bool) {
         let mut probes = self.probes.lock();
-        while probes.done < number && !gives_up() {
+        while probes.done < number && !should_stop() {
             self.probed.wait_for(&mut probes, WAIT);
         }
     }
@@ -146,50 +146,51 @@ impl DiskActivity {
 #[derive(Debug, Default)]
 pub(crate) struct HangDetector {
     /// Lower bound for the age of the oldest running operation.
-    operation: i64,
+    operation_ms: i64,
     /// Time for which a probe has been running.
-    probe: i64,
+    probe_ms: i64,
     /// Sequence number of the last probe that had completed at the previous check.
-    probed: u64,
-    since_probe: i64,
+    last_done_probe: u64,
+    since_probe_ms: i64,
 }
 
 impl HangDetector {
-    /// Updates the estimates, `passed` milliseconds after the previous check. Returns true if a new probe is
-    /// due.
-    pub(crate) fn update(&mut self, activity: &DiskActivity, passed: i64) -> bool {
+    /// Updates the estimates, `elapsed_ms` milliseconds after the previous check. Returns true if a new probe
+    /// is due.
+    pub(crate) fn update(&mut self, activity: &DiskActivity, elapsed_ms: i64) -> bool {
         let older = activity.generation.load(Ordering::Relaxed) ^ 1;
         if activity.running[older].load(Ordering::Relaxed) == 0 {
             activity.generation.store(older, Ordering::Relaxed);
-            self.operation = 0;
+            self.operation_ms = 0;
         } else {
-            self.operation += passed;
+            self.operation_ms += elapsed_ms;
         }
-        let Probes { asked, done } = *activity.probes.lock();
-        let has_ended = std::mem::replace(&mut self.probed, done) != done;
-        self.probe = if asked > done && !has_ended { self.probe + passed } else { 0 };
-        self.since_probe = self.since_probe.saturating_add(passed);
-        let is_due =
-            asked == done && self.since_probe >= PROBE_MS && activity.is_used.swap(false, Ordering::Relaxed);
+        let Probes { requested, done } = *activity.probes.lock();
+        let has_ended = std::mem::replace(&mut self.last_done_probe, done) != done;
+        self.probe_ms = if requested > done && !has_ended { self.probe_ms + elapsed_ms } else { 0 };
+        self.since_probe_ms = self.since_probe_ms.saturating_add(elapsed_ms);
+        let is_due = requested == done
+            && self.since_probe_ms >= PROBE_MS
+            && activity.is_used.swap(false, Ordering::Relaxed);
         if is_due {
-            self.since_probe = 0;
+            self.since_probe_ms = 0;
         }
         is_due
     }
 
     /// True if the disk was used recently.
     pub(crate) fn is_busy(&self) -> bool {
-        self.since_probe <= PROBE_MS || self.operation.max(self.probe) > 0
+        self.since_probe_ms <= PROBE_MS || self.operation_ms.max(self.probe_ms) > 0
     }
 
     /// Returns the next state of the disk.
     pub(crate) fn next_state(&self, before: DiskState, timeout_ms: i64) -> DiskState {
-        let oldest = self.operation.max(self.probe);
+        let oldest = self.operation_ms.max(self.probe_ms);
         match before {
             DiskState::Hung if oldest == 0 => DiskState::Recovering,
             DiskState::Hung | DiskState::Recovering => before,
             _ if oldest >= timeout_ms => DiskState::Hung,
-            _ if self.operation >= STALL_MS => DiskState::Stalled,
+            _ if self.operation_ms >= STALL_MS => DiskState::Stalled,
             _ => DiskState::Healthy,
         }
     }

@@ -68,12 +68,13 @@ pub(crate) fn load(
     let mut failed = 0;
     let mut missing = Vec::new();
     let memory = ProducerMemory::new(options, Arc::clone(clock)).for_loading();
-    let holdings = Arc::default();
+    let reservations = Arc::default();
     for (number, storage) in storages.into_iter().enumerate() {
         let dir = Arc::new(Dir::open(number, storage, options, Arc::clone(clock), alarm)?);
         dirs.push(Arc::clone(&dir));
-        let finder = LogCollector::new(log_config(&options.config.topic_defaults, 0), &memory, &holdings);
-        if let Err(error) = dir.storage.load(&finder) {
+        let collector =
+            LogCollector::new(log_config(&options.config.topic_defaults, 0), &memory, &reservations);
+        if let Err(error) = dir.storage.load(&collector) {
             failed += 1;
             if failed == count || error.is_out_of_descriptors() {
                 return Err(error);
@@ -82,13 +83,13 @@ pub(crate) fn load(
             dir.go_offline(&error);
             continue;
         }
-        for found in std::mem::take(&mut *finder.found.lock()) {
+        for found in std::mem::take(&mut *collector.found.lock()) {
             let name = found.log.partition().clone();
             logs.duplicates.extend(logs.found.insert(name, (Arc::clone(&dir), found)));
         }
-        logs.corrupt.extend(finder.corrupt.into_inner());
-        missing.extend(finder.missing.into_inner().into_iter().map(|log| (Arc::clone(&dir), log)));
-        for LoadedLog { log, .. } in std::mem::take(&mut *finder.futures.lock()) {
+        logs.corrupt.extend(collector.corrupt.into_inner());
+        missing.extend(collector.missing.into_inner().into_iter().map(|log| (Arc::clone(&dir), log)));
+        for LoadedLog { log, .. } in std::mem::take(&mut *collector.futures.lock()) {
             if logs.futures.contains_key(log.partition()) {
                 let path = log.reader().path();
                 tracing::warn!("Removing a duplicate future log of {}: {}", log.partition(), path.display());
@@ -113,13 +114,13 @@ pub(crate) fn load(
 /// Salvages a closed log, whose files contradict their checkpoint: opens it without its missing records, and
 /// logs what is discarded.
 pub(crate) fn salvage(closed: &Log, dir: &Dir) -> Result<Option<LoadedLog>, StorageError> {
-    let finder =
+    let collector =
         LogCollector::new(Arc::clone(closed.config()), &dir.producer_memory.for_loading(), &Arc::default());
-    closed.salvage(finder.load_into(&finder.found), &mut |price| {
-        tracing::warn!("{} is salvaged after an unclean election, which {price}", closed.partition());
+    closed.salvage(collector.load_into(&collector.found), &mut |consequence| {
+        tracing::warn!("{} is salvaged after an unclean election, which {consequence}", closed.partition());
         true
     })?;
-    Ok(finder.found.lock().pop())
+    Ok(collector.found.lock().pop())
 }
 
 /// Collects the logs of one directory. Several threads call it concurrently.
@@ -131,14 +132,14 @@ struct LogCollector {
     missing: Mutex<Vec<MissingLog>>,
     memory: ProducerMemory,
     /// Keeps the producer state of all loaded logs counted against the memory limit.
-    holdings: Arc<Mutex<Vec<StateReservation>>>,
+    reservations: Arc<Mutex<Vec<StateReservation>>>,
 }
 
 impl LogCollector {
     fn new(
         config: Arc<LogConfig>,
         memory: &ProducerMemory,
-        holdings: &Arc<Mutex<Vec<StateReservation>>>,
+        reservations: &Arc<Mutex<Vec<StateReservation>>>,
     ) -> Self {
         Self {
             config,
@@ -147,7 +148,7 @@ impl LogCollector {
             corrupt: Mutex::default(),
             missing: Mutex::default(),
             memory: memory.clone(),
-            holdings: Arc::clone(holdings),
+            reservations: Arc::clone(reservations),
         }
     }
 
@@ -156,8 +157,8 @@ impl LogCollector {
             config: Arc::clone(&self.config),
             producers: ProducerTable::default(),
             memory: self.memory.clone(),
-            holding: self.memory.holding(),
-            holdings: Arc::clone(&self.holdings),
+            reservation: self.memory.new_reservation(),
+            reservations: Arc::clone(&self.reservations),
             found: Arc::clone(found),
         })
     }
@@ -193,8 +194,8 @@ struct ProducerStateLoader {
     config: Arc<LogConfig>,
     producers: ProducerTable,
     memory: ProducerMemory,
-    holding: StateReservation,
-    holdings: Arc<Mutex<Vec<StateReservation>>>,
+    reservation: StateReservation,
+    reservations: Arc<Mutex<Vec<StateReservation>>>,
     found: Arc<Mutex<Vec<LoadedLog>>>,
 }
 
@@ -210,13 +211,13 @@ impl PartitionLoader for ProducerStateLoader {
 
     fn batch(&mut self, header: &BatchHeader, control: Option<&Batch>) {
         replay_batch(&mut self.producers, header, control);
-        self.memory.count(&mut self.producers, &mut self.holding);
+        self.memory.count(&mut self.producers, &mut self.reservation);
     }
 
     fn done(mut self: Box<Self>, log: Log) {
-        self.memory.count(&mut self.producers, &mut self.holding);
-        if self.holding.bytes() > 0 {
-            self.holdings.lock().push(self.holding);
+        self.memory.count(&mut self.producers, &mut self.reservation);
+        if self.reservation.bytes() > 0 {
+            self.reservations.lock().push(self.reservation);
         }
         self.found.lock().push(LoadedLog { log, producers: self.producers });
     }

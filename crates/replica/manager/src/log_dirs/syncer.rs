@@ -60,7 +60,7 @@ struct SyncState {
     name: String,
     clock: Arc<dyn Clock>,
     max_threads: usize,
-    failed: Box<dyn Fn(&StorageError) + Send + Sync>,
+    on_failure: Box<dyn Fn(&StorageError) + Send + Sync>,
     slow: Arc<SlowCalls>,
     queue: Mutex<Queue>,
     arrived: Condvar,
@@ -73,19 +73,19 @@ pub(crate) struct Syncer {
 }
 
 impl Syncer {
-    /// Starts the threads of a log directory. They call `failed` if a sync fails.
+    /// Starts the threads of a log directory. They call `on_failure` if a sync fails.
     pub(crate) fn start(
         name: &str,
         dir: &LogDir,
         slow: Arc<SlowCalls>,
-        failed: impl Fn(&StorageError) + Send + Sync + 'static,
+        on_failure: impl Fn(&StorageError) + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let shared = Arc::new(SyncState {
             name: name.to_owned(),
             clock: Arc::clone(dir.clock()),
             max_threads: dir.max_threads(),
             slow,
-            failed: Box::new(failed),
+            on_failure: Box::new(on_failure),
             queue: Mutex::default(),
             arrived: Condvar::new(),
         });
@@ -178,10 +178,10 @@ impl SyncState {
     fn complete(&self, log: &Arc<LogReader>, jobs: &[SyncWaiter]) -> Option<Duration> {
         let is_due = jobs.iter().any(|job| job.up_to > log.recovery_point());
         let started = self.clock.monotonic();
-        let is_synced = !is_due || log.sync_up_to(log.log_end()).inspect_err(&self.failed).is_ok();
+        let is_synced = !is_due || log.sync_up_to(log.log_end()).inspect_err(&self.on_failure).is_ok();
         let took = self.clock.monotonic().saturating_sub(started);
         if is_due {
-            log.background().synced(took);
+            log.background().record_sync(took);
             self.slow.add(DiskCall::Sync, took);
         }
         for SyncWaiter { pending, .. } in jobs {

@@ -52,10 +52,10 @@ pub(crate) struct Cleaner {
     /// Logs to clean, each with its dirty ratio. The dirtiest is last.
     due: Mutex<Vec<(f64, TopicPartitionId)>>,
     /// Never locked during disk I/O, because the metrics need this lock.
-    backlog: Mutex<CleanerState>,
-    pace: CleanerThrottle,
+    state: Mutex<CleanerState>,
+    throttle: CleanerThrottle,
     /// Total size in bytes of the offset maps of all threads.
-    maps: Gauge,
+    total_map_bytes: Gauge,
     /// `None` after [`stop`](Self::stop).
     threads: Mutex<Option<Vec<BackgroundThread>>>,
 }
@@ -73,13 +73,15 @@ struct FailedCleaning {
 
 impl FailedCleaning {
     /// True if the log is still skipped, because the retry time has not come and the cause has not changed.
-    fn blocks_retry(&self, place: &LogLocation, now: Millis) -> bool {
-        let dir = &place.dir;
-        let free = place.dir.space().measured().map_or(0, |(_, free)| free);
+    fn blocks_retry(&self, location: &LogLocation, now: Millis) -> bool {
+        let dir = &location.dir;
+        let free = location.dir.space().measured().map_or(0, |(_, free)| free);
         // A newly sealed segment is a reason to retry, because it may shrink even if older ones cannot.
         let has_changed =
-            |(before, sealed)| free >= before + RETRY_FREE_BYTES || place.reader.sealed_end() != sealed;
-        self.retry > now && dir.counts.repaired.get() == self.repairs && !self.space.is_some_and(has_changed)
+            |(before, sealed)| free >= before + RETRY_FREE_BYTES || location.reader.sealed_end() != sealed;
+        self.retry > now
+            && dir.scrub_metrics.repaired.get() == self.repairs
+            && !self.space.is_some_and(has_changed)
     }
 }
 
@@ -96,10 +98,10 @@ struct CleanerState {
 
 /// A log that a thread has claimed, with its segments at the start of the cleaning.
 struct LogToClean {
-    place: Arc<LogLocation>,
+    location: Arc<LogLocation>,
     /// The sealed segments up to the end of the dirty part.
     segments: Vec<SealedSegment>,
-    dirtiness: DirtyRange,
+    dirty_range: DirtyRange,
     /// Set to true to abort the cleaning, when the log begins to move to another log directory.
     abort: Arc<AtomicBool>,
 }
@@ -109,37 +111,53 @@ impl LogToClean {
     /// is held until the segments are listed, because a truncation in between would invalidate the dirty
     /// range.
     fn new(replica: &Replica, now: Millis) -> Option<Self> {
-        replica.with_unless(DiskState::Stalled, |owned| {
-            let dirtiness = dirtiness(replica, now).filter(|found| found.due && is_free(owned))?;
-            let abort = Arc::clone(owned.cleaning.insert(Arc::default()));
-            let place = Arc::clone(&replica.location());
-            Some(Self { segments: place.reader.sealed_segments(dirtiness.end), place, dirtiness, abort })
+        replica.with_unless(DiskState::Stalled, |replica_state| {
+            let dirty_range =
+                dirtiness(replica, now).filter(|range| range.due && can_be_claimed(replica_state))?;
+            let abort = Arc::clone(replica_state.cleaning.insert(Arc::default()));
+            let location = Arc::clone(&replica.location());
+            Some(Self {
+                segments: location.reader.sealed_segments(dirty_range.end),
+                location,
+                dirty_range,
+                abort,
+            })
         })?
     }
 }
 
 /// True if the log is neither being cleaned nor moved, and its producer state is complete.
-fn is_free(owned: &ReplicaState) -> bool {
-    owned.cleaning.is_none() && owned.future.is_none() && !owned.producer_state_incomplete
+fn can_be_claimed(replica_state: &ReplicaState) -> bool {
+    replica_state.cleaning.is_none()
+        && replica_state.future.is_none()
+        && !replica_state.producer_state_incomplete
 }
 
 impl Cleaner {
     pub(crate) fn new(registry: Arc<ReplicaRegistry>, dirs: Arc<Dirs>) -> Self {
-        let backlog = CleanerState {
+        let state = CleanerState {
             listed: registry.clock.ticks(),
             failed: HashMap::new(),
             max_ratio: 0.0,
             last: LastCleaning::default(),
         };
         let threads = Mutex::new(Some(Vec::new()));
-        let backlog = Mutex::new(backlog);
-        let pace = CleanerThrottle::default();
-        Self { registry, dirs, due: Mutex::default(), backlog, pace, maps: Gauge::default(), threads }
+        let state = Mutex::new(state);
+        let throttle = CleanerThrottle::default();
+        Self {
+            registry,
+            dirs,
+            due: Mutex::default(),
+            state,
+            throttle,
+            total_map_bytes: Gauge::default(),
+            threads,
+        }
     }
 
     /// Returns the total size in bytes of the offset maps of all threads.
     pub(crate) fn map_bytes(&self) -> usize {
-        usize::try_from(self.maps.get()).unwrap_or(0)
+        usize::try_from(self.total_map_bytes.get()).unwrap_or(0)
     }
 
     /// Starts the first thread, unless `log.cleaner.enable` is false. Each thread starts the next one.
@@ -176,10 +194,10 @@ impl Cleaner {
         let mut busy_since = None;
         loop {
             let config = self.registry.config().cleaner.clone();
-            let wanted = usize::try_from(config.threads).unwrap_or(0);
+            let configured = usize::try_from(config.threads).unwrap_or(0);
             // A hung disk may block all threads, so a spare thread is kept ready if there are other disks.
             let hung = self.dirs.opened().iter().filter(|dir| dir.hangs()).count();
-            let threads = if wanted == 0 { 0 } else { wanted + hung };
+            let threads = if configured == 0 { 0 } else { configured + hung };
             if let Err(error) = self.add_thread(threads + usize::from(self.dirs.opened().len() > 1)) {
                 tracing::warn!(%error, "cannot start another log cleaner thread");
             }
@@ -206,8 +224,8 @@ impl Cleaner {
             replica: &replica,
             log: &log,
             registry: &self.registry,
-            pace: &self.pace,
-            maps: &self.maps,
+            throttle: &self.throttle,
+            total_map_bytes: &self.total_map_bytes,
             map_bytes: Default::default(),
             alarm,
             yields_until: busy_since + MAX_THROTTLED_TIME,
@@ -215,25 +233,25 @@ impl Cleaner {
             skipped: Default::default(),
         };
         let started = self.registry.clock.monotonic();
-        let dir = &log.place.dir;
+        let dir = &log.location.dir;
         dir.activity.mark_in_use();
-        let repairs = dir.counts.repaired.get();
-        let space = dir.storage.space().ok().map(|(_, free)| (free, log.place.reader.sealed_end()));
+        let repairs = dir.scrub_metrics.repaired.get();
+        let space = dir.storage.space().ok().map(|(_, free)| (free, log.location.reader.sealed_end()));
         match run.clean() {
             Ok(Some(cleaned)) => {
                 let time = self.registry.clock.monotonic().saturating_sub(started);
-                self.backlog.lock().last = LastCleaning::new(&cleaned, time);
+                self.state.lock().last = LastCleaning::new(&cleaned, time);
             }
             Ok(None) => {}
             Err(error) => {
-                if let Some(wait) = report(&replica, &log.place, &error) {
+                if let Some(wait) = report(&replica, &log.location, &error) {
                     let retry = self.registry.clock.ticks().plus(wait);
                     let space = if is_full(&error) { space } else { None };
-                    self.backlog.lock().failed.insert(replica.id(), FailedCleaning { retry, repairs, space });
+                    self.state.lock().failed.insert(replica.id(), FailedCleaning { retry, repairs, space });
                 }
             }
         }
-        replica.with(|owned| owned.cleaning = None);
+        replica.with(|replica_state| replica_state.cleaning = None);
         true
     }
 
@@ -241,16 +259,16 @@ impl Cleaner {
     fn take_dirtiest(&self) -> Option<(Arc<Replica>, LogToClean)> {
         let now = self.registry.clock.ticks();
         let wall = self.registry.clock.earliest();
-        let is_old = now.since(self.backlog.lock().listed) >= self.registry.config().cleaner.backoff_ms;
-        let lists = is_old || self.due.lock().is_empty();
-        if lists {
+        let is_old = now.since(self.state.lock().listed) >= self.registry.config().cleaner.backoff_ms;
+        let should_relist = is_old || self.due.lock().is_empty();
+        if should_relist {
             // No lock is held during these writes, because a disk may begin to hang.
             for dir in self.dirs.online().filter(|dir| dir.activity.state() == DiskState::Healthy) {
                 dir.fail_on_error(dir.storage.write_cleaned_offsets());
             }
         }
         let mut due = self.due.lock();
-        if lists {
+        if should_relist {
             *due = self.list_due(now, wall);
         }
         while let Some((_, id)) = due.pop() {
@@ -266,7 +284,7 @@ impl Cleaner {
     /// before each cleaning.
     fn list_due(&self, now: Millis, wall: Millis) -> Vec<(f64, TopicPartitionId)> {
         let failed = {
-            let failed = &mut self.backlog.lock().failed;
+            let failed = &mut self.state.lock().failed;
             let by_id = |id| self.registry.by_id(id);
             failed.retain(|id, failure| {
                 by_id(*id).is_some_and(|replica| failure.blocks_retry(&replica.location(), now))
@@ -278,18 +296,19 @@ impl Cleaner {
         let mut max_ratio = 0.0;
         let due = |replica: &Arc<Replica>| {
             let id = replica.id();
-            let found = dirtiness(replica, wall)?;
-            max_ratio = f64::max(max_ratio, found.ratio);
-            let wanted = found.due
+            let range = dirtiness(replica, wall)?;
+            max_ratio = f64::max(max_ratio, range.ratio);
+            let is_due = range.due
                 && !failed.contains_key(&id)
-                && replica.with_unless(DiskState::Stalled, |owned| is_free(owned)) == Some(true);
-            wanted.then_some((found.ratio, id))
+                && replica.with_unless(DiskState::Stalled, |replica_state| can_be_claimed(replica_state))
+                    == Some(true);
+            is_due.then_some((range.ratio, id))
         };
         let mut due: Vec<_> = replicas.filter_map(due).collect();
         due.sort_by(|(a, _), (b, _)| a.total_cmp(b));
-        let mut backlog = self.backlog.lock();
-        backlog.max_ratio = max_ratio;
-        backlog.listed = now;
+        let mut state = self.state.lock();
+        state.max_ratio = max_ratio;
+        state.listed = now;
         due
     }
 }
@@ -302,12 +321,12 @@ fn is_compacted(topic: &HostedTopic) -> bool {
 /// Computes the dirty range and ratio of a replica's log. `None` if there is nothing to clean, or if the
 /// topic is no longer compacted.
 fn dirtiness(replica: &Replica, now: Millis) -> Option<DirtyRange> {
-    let place = replica.location();
+    let location = replica.location();
     let view = replica.view();
     let settings = replica.settings.load();
-    let cleaned_to = place.reader.cleaned_to();
+    let cleaned_to = location.reader.cleaned_to();
     // Most logs are clean. This check avoids listing their segments.
-    let is_clean = place.reader.sealed_end() <= cleaned_to.unwrap_or(view.log_start);
+    let is_clean = location.reader.sealed_end() <= cleaned_to.unwrap_or(view.log_start);
     if is_clean
         || !settings.cleanup_compact
         || !replica.is_in_service()
@@ -321,7 +340,7 @@ fn dirtiness(replica: &Replica, now: Millis) -> Option<DirtyRange> {
         first_timestamp: segment.first_timestamp,
         max_timestamp: segment.max_timestamp,
     };
-    let segments: Vec<SegmentSummary> = place.reader.segments().into_iter().map(summarize).collect();
+    let segments: Vec<SegmentSummary> = location.reader.segments().into_iter().map(summarize).collect();
     let log = LogSummary {
         segments: &segments,
         log_start: view.log_start,
@@ -333,9 +352,9 @@ fn dirtiness(replica: &Replica, now: Millis) -> Option<DirtyRange> {
 }
 
 /// Logs why a log was not cleaned. Returns the time until the next attempt, in ms.
-fn report(replica: &Replica, place: &LogLocation, error: &StorageError) -> Option<i64> {
+fn report(replica: &Replica, location: &LogLocation, error: &StorageError) -> Option<i64> {
     let name = &replica.name;
-    if place.reader.is_removed() || place.dir.is_offline() {
+    if location.reader.is_removed() || location.dir.is_offline() {
         return None;
     }
     match error {
@@ -356,7 +375,7 @@ fn report(replica: &Replica, place: &LogLocation, error: &StorageError) -> Optio
             Some(RETRY_MS)
         }
         _ => {
-            place.dir.fail(error);
+            location.dir.fail(error);
             Some(RETRY_MS)
         }
     }

@@ -29,7 +29,7 @@ const UNWRITTEN_DIVISOR: usize = 8;
 
 /// Starts the flusher thread of a log directory.
 pub(crate) fn start(dir: &Arc<Dir>, registry: Arc<ReplicaRegistry>) -> io::Result<()> {
-    let own = Arc::clone(dir);
+    let thread_dir = Arc::clone(dir);
     let alarm = Arc::clone(&dir.threads.flusher.alarm);
     let config = registry.config();
     let share = config.memory.total.bytes / UNWRITTEN_DIVISOR / config.dirs.log_dirs.len().max(1);
@@ -39,10 +39,10 @@ pub(crate) fn start(dir: &Arc<Dir>, registry: Arc<ReplicaRegistry>) -> io::Resul
     dir.threads.flusher.start(&format!("log-flusher-{}", dir.number), move || {
         let mut due = clock.monotonic() + INTERVAL;
         while alarm.sleep(due.saturating_sub(clock.monotonic())) {
-            own.storage.write_behind().start_due();
+            thread_dir.storage.write_behind().start_due();
             if due <= clock.monotonic() {
-                own.storage.write_behind().start_all();
-                flush(&own, &registry, &|| alarm.is_stopped());
+                thread_dir.storage.write_behind().start_all();
+                flush(&thread_dir, &registry, &|| alarm.is_stopped());
                 due = clock.monotonic() + INTERVAL;
             }
         }
@@ -61,9 +61,9 @@ pub(crate) fn flush(dir: &Dir, registry: &ReplicaRegistry, is_stopped: &(dyn Fn(
         if is_stopped() || !replica.is_in_service() {
             return;
         }
-        let place = Arc::clone(&replica.location());
-        match place.reader.sync_up_to(place.reader.log_end()) {
-            Err(error) if !place.reader.is_removed() => place.dir.fail(&error),
+        let location = Arc::clone(&replica.location());
+        match location.reader.sync_up_to(location.reader.log_end()) {
+            Err(error) if !location.reader.is_removed() => location.dir.fail(&error),
             _ => {}
         }
     });

@@ -49,8 +49,8 @@ struct DeletedFiles {
 
 impl DeletedFiles {
     /// Adds files that must be removed at the time `at`.
-    fn add(&mut self, at: Millis, head: DetachedSegments) {
-        for segment in head.by_segment() {
+    fn add(&mut self, at: Millis, detached: DetachedSegments) {
+        for segment in detached.by_segment() {
             self.segments.insert((at, self.added), segment);
             self.added += 1;
         }
@@ -147,7 +147,7 @@ impl Retention {
         let before = std::mem::take(&mut *warned);
         self.registry.each_in(&self.dir, |replica| {
             match replica
-                .with_unless(DiskState::Stalled, |owned| replica.check_retention(owned, wall))
+                .with_unless(DiskState::Stalled, |state| replica.check_retention(state, wall))
                 .flatten()
             {
                 Some(RetentionAction::Delete(_) | RetentionAction::Offload(_)) => {
@@ -158,7 +158,7 @@ impl Retention {
                 Some(RetentionAction::FutureTimestamp(segment)) if segment.newest <= clock.wall() => {}
                 Some(RetentionAction::FutureTimestamp(segment)) => {
                     if before.get(&replica.id()) != Some(&segment.base) {
-                        replica.warn_of_future(&segment, wall);
+                        replica.warn_of_future_timestamp(&segment, wall);
                     }
                     warned.insert(replica.id(), segment.base);
                 }
@@ -173,9 +173,9 @@ impl Retention {
             if alarm.is_stopped() {
                 break;
             }
-            if let Some(head) = replica.detach_expired(&self.dir) {
+            if let Some(detached) = replica.detach_expired(&self.dir) {
                 let at = clock.ticks().plus(replica.settings.load().file_delete_delay_ms);
-                self.files.lock().add(at, head);
+                self.files.lock().add(at, detached);
             }
         }
         took
@@ -194,12 +194,12 @@ impl Retention {
         let mut files = self.files.lock();
         let is_due = |at| at <= self.registry.clock.ticks() || !dir.space().accepts(false);
         let next = files.segments.first_entry().filter(|first| is_due(first.key().0));
-        let Some(head) = next.map(|first| first.remove()) else { return false };
+        let Some(detached) = next.map(|first| first.remove()) else { return false };
         drop(files);
         if !dir.is_offline() {
             // Files are removed at full speed if the disk is full or the broker is shutting down.
-            let gently = || dir.space().accepts(false) && !self.alarm().is_stopped();
-            dir.fail_on_error(head.remove_files(&gently));
+            let should_throttle = || dir.space().accepts(false) && !self.alarm().is_stopped();
+            dir.fail_on_error(detached.remove_files(&should_throttle));
         }
         true
     }

@@ -30,7 +30,7 @@ struct Timer {
 }
 
 impl Timer {
-    fn is_due(&mut self, now: Millis) -> bool {
+    fn take_if_due(&mut self, now: Millis) -> bool {
         let due = self.next <= now;
         if due {
             self.next = now.plus(self.interval_ms);
@@ -48,7 +48,7 @@ struct Timers {
 
 /// Runs the periodic jobs of one log directory.
 pub(crate) struct DirScheduler {
-    parts: Components,
+    components: Components,
     dir: Arc<Dir>,
     hosting: Arc<Mutex<Hosting>>,
     timers: Mutex<Timers>,
@@ -58,11 +58,11 @@ pub(crate) struct DirScheduler {
 impl DirScheduler {
     pub(crate) fn new(
         options: &ReplicaOptions,
-        parts: Components,
+        components: Components,
         dir: Arc<Dir>,
         hosting: Arc<Mutex<Hosting>>,
     ) -> Self {
-        let now = parts.registry.clock.ticks();
+        let now = components.registry.clock.ticks();
         let timer = |interval_ms: i64| {
             let interval_ms = interval_ms.max(1);
             Timer { next: now.plus(interval_ms), interval_ms }
@@ -73,49 +73,53 @@ impl DirScheduler {
             producers: timer(options.config.producer_id_expiration_check_interval_ms.into()),
             early_producers: timer(options.config.producer_id_expiration_min_ms / EARLY_CHECKS),
         };
-        let retention = Arc::new(Retention::new(Arc::clone(&parts.registry), Arc::clone(&dir)));
-        Self { parts, dir, hosting, timers: Mutex::new(timers), retention }
+        let retention = Arc::new(Retention::new(Arc::clone(&components.registry), Arc::clone(&dir)));
+        Self { components, dir, hosting, timers: Mutex::new(timers), retention }
     }
 
     /// Starts the thread.
     pub(crate) fn start(self: &Arc<Self>) -> io::Result<()> {
-        let upkeep = Arc::clone(self);
+        let scheduler = Arc::clone(self);
         let worker = &self.dir.threads.upkeep;
         let alarm = Arc::clone(&worker.alarm);
         worker.start(&format!("log-upkeep-{}", self.dir.number), move || {
-            while alarm.sleep(upkeep.run(upkeep.parts.registry.clock.ticks())) {}
+            while alarm.sleep(scheduler.run(scheduler.components.registry.clock.ticks())) {}
         })
     }
 
     /// Runs the jobs that are due at `now` (monotonic). Returns the time until the next run.
     pub(crate) fn run(&self, now: Millis) -> Duration {
         let dir = &self.dir;
-        let agenda = &self.dir.agenda;
+        let schedule = &self.dir.upkeep_schedule;
         if dir.activity.state() == DiskState::Recovering {
             self.hosting.lock().resume(dir);
         }
         if dir.is_offline() || dir.hangs() {
             return millis(TICK_MS);
         }
-        in_parallel(agenda.take_due(now), dir.storage.max_threads(), |replica| replica.sync());
+        in_parallel(schedule.take_due(now), dir.storage.max_threads(), |replica| replica.sync());
         // Failed writes to the RocksDB store are retried first, because the next step may let clients write
         // again.
-        store_retry::retry(dir, &self.parts.registry);
+        store_retry::retry(dir, &self.components.registry);
         self.check_disk_space();
         if let Some(mut hosting) = self.hosting.try_lock() {
             hosting.retry_pending_creations();
         }
-        self.parts.in_sync.check_lag(dir, now);
-        self.parts.leaderless.warn_if_due(now);
+        self.components.alter_partition.check_lag(dir, now);
+        self.components.leaderless.warn_if_due(now);
         let (checkpoint, high_watermarks, producers) = {
             let mut timers = self.timers.lock();
-            if agenda.needs_checkpoint() {
+            if schedule.needs_checkpoint() {
                 timers.checkpoint.next = now;
             }
             let Timers { checkpoint, high_watermarks, producers, early_producers } = &mut *timers;
-            let is_short = dir.producer_memory.shared.is_under_pressure_for(StateKind::Producers);
-            let is_early = is_short && early_producers.is_due(now);
-            (checkpoint.is_due(now), high_watermarks.is_due(now), producers.is_due(now) || is_early)
+            let is_memory_low = dir.producer_memory.shared.is_under_pressure_for(StateKind::Producers);
+            let is_early = is_memory_low && early_producers.take_if_due(now);
+            (
+                checkpoint.take_if_due(now),
+                high_watermarks.take_if_due(now),
+                producers.take_if_due(now) || is_early,
+            )
         };
         if producers {
             self.expire_producers();
@@ -126,15 +130,15 @@ impl DirScheduler {
         if high_watermarks {
             self.checkpoint_high_watermarks();
         }
-        let next = agenda.next().map_or(TICK_MS, |next| next.since(now));
+        let next = schedule.next().map_or(TICK_MS, |next| next.since(now));
         millis(next.clamp(1, TICK_MS))
     }
 
     fn expire_producers(&self) {
-        let registry = &self.parts.registry;
+        let registry = &self.components.registry;
         let after_ms = registry.config().producer_id_expiration_ms.into();
         registry.each_in(&self.dir, |replica| {
-            replica.with(|owned| owned.expire_producers(after_ms, &self.dir.producer_memory));
+            replica.with(|state| state.expire_producers(after_ms, &self.dir.producer_memory));
         });
     }
 
@@ -144,12 +148,12 @@ impl DirScheduler {
         let was_full = !self.dir.space().accepts(false);
         let full = full_disk::check(&self.dir);
         if was_full {
-            failover::follow_disk_space(&self.parts, &self.dir);
+            failover::follow_disk_space(&self.components, &self.dir);
         }
         let Some(full) = full else { return };
         self.retention.check_soon();
         if full.is_new {
-            full_disk::report(&self.dir, &full, &self.parts.registry, self.hosting.lock().unhosted());
+            full_disk::report(&self.dir, &full, &self.components.registry, self.hosting.lock().unhosted());
         }
     }
 
@@ -157,11 +161,11 @@ impl DirScheduler {
     /// valid.
     pub(crate) fn checkpoint_logs(&self) {
         let dir = &self.dir;
-        let registry = &self.parts.registry;
+        let registry = &self.components.registry;
         if dir.is_offline() {
             return;
         }
-        dir.agenda.begin_checkpoint();
+        dir.upkeep_schedule.begin_checkpoint();
         let changed = dir.storage.dirty().into_iter().filter(|reader| !reader.is_future());
         changed
             .filter_map(|reader| registry.by_name(reader.partition()))
@@ -174,7 +178,7 @@ impl DirScheduler {
     pub(crate) fn checkpoint_high_watermarks(&self) {
         let dir = &self.dir;
         let mut any = dir.storage.has_lowered_high_watermarks();
-        self.parts.registry.each_in(dir, |replica| any |= replica.store_high_watermark());
+        self.components.registry.each_in(dir, |replica| any |= replica.store_high_watermark());
         if any && !dir.is_offline() {
             dir.fail_on_error(dir.storage.write_kafka_checkpoints());
         }

@@ -34,7 +34,7 @@ use crate::{DiskState, PendingAck, Replica, log_dirs::Dir, purgatory::pending_ac
 const MAX_UNCOMPRESSED: u64 = 1 << 30;
 
 /// A batch that decompresses to more than this multiple of its size is validated off the Tokio worker thread.
-const USUAL_RATIO: u64 = 16;
+const USUAL_COMPRESSION_RATIO: u64 = 16;
 
 /// Expected uncompressed size in bytes above which recompressing a batch may take long.
 const LONG_COMPRESSION: u64 = 64 << 10;
@@ -157,7 +157,7 @@ impl ProduceRefusal {
 
     fn of_batch(refusal: BatchRejection, log_start: Offset) -> Self {
         // Kafka reports the log start offset only with errors of individual records.
-        let whole = matches!(
+        let is_batch_error = matches!(
             refusal.code,
             ErrorCode::CORRUPT_MESSAGE | ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE
         );
@@ -166,7 +166,7 @@ impl ProduceRefusal {
             // As in Kafka, clients get a message only with errors of individual records.
             message: (!refusal.record_errors.is_empty()).then_some(refusal.message),
             record_errors: refusal.record_errors,
-            log_start: if whole { -1 } else { log_start },
+            log_start: if is_batch_error { -1 } else { log_start },
             epoch_if_no_appends: None,
             lacks_memory: false,
         }
@@ -243,7 +243,7 @@ impl Replica {
     ) -> Result<AppendResult, ProduceRefusal> {
         let settings = self.settings.load();
         let wall = self.clock.wall();
-        let (validated, unless_stored) = self.inspect(records, &settings, options, wall, inspector)?;
+        let (validated, inspector_refusal) = self.inspect(records, &settings, options, wall, inspector)?;
         let end = if validated.header().is_control() { TransactionEnd::of(&validated.batch) } else { None };
         let mut batch_info = BatchInfo::from(validated.header());
         if self.is_offline() {
@@ -251,23 +251,23 @@ impl Replica {
         }
         // Tiered storage must be able to record an upload even on a full disk, because only then can it
         // delete the local segment.
-        let is_needed = !options.origin.is_client() || self.is_remote_log_metadata();
-        if !self.location().dir.space().accepts(is_needed) {
+        let is_internal = !options.origin.is_client() || self.is_remote_log_metadata();
+        if !self.location().dir.space().accepts(is_internal) {
             return Err(disk_full(&self.location().dir));
         }
         let now = self.clock.ticks();
         let bytes = validated.batch.bytes.len();
-        let written = self.with_guard_unless(DiskState::Hung, |owned| {
-            if options.leader_epoch.is_some_and(|epoch| owned.partition.leads() != Some(epoch)) {
+        let written = self.with_guard_unless(DiskState::Hung, |state| {
+            if options.leader_epoch.is_some_and(|epoch| state.partition.leads() != Some(epoch)) {
                 return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
-            if log_end.is_some_and(|end| end != owned.partition.log_end()) {
+            if log_end.is_some_and(|end| end != state.partition.log_end()) {
                 return Err(ProduceRefusal::code(ErrorCode::OFFSET_OUT_OF_RANGE));
             }
-            let admitted = owned.admit(&batch_info, options, &settings, client, now);
+            let admitted = state.admit(&batch_info, options, &settings, client, now);
             // The inspector's rejection applies only if the batch is not a retry of one that the log may
             // already have, see `inspect`.
-            if let Some(refusal) = unless_stored
+            if let Some(refusal) = inspector_refusal
                 && !may_be_stored(&admitted)
             {
                 return Err(refusal);
@@ -278,19 +278,19 @@ impl Replica {
                     batch_info.last_offset += base_offset - validated.header().base_offset;
                     let write =
                         |log: &mut Log| self.write(log, &validated, (base_offset, leader_epoch), options);
-                    Self::with_state_unlocked(owned, write)
+                    Self::with_state_unlocked(state, write)
                         .unwrap_or_else(|| Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER)))?;
                     if self.syncs_at_once() {
                         // Readers must not see the record before this sync. A failure is reported below.
-                        owned.needs_sync = true;
-                        let _ = self.sync_if_due(owned, &settings, 0, now);
+                        state.needs_sync = true;
+                        let _ = self.sync_if_due(state, &settings, 0, now);
                     }
-                    owned.count_appended(bytes);
+                    state.count_appended(bytes);
                     let mut effects = Effects::default();
-                    owned.partition.appended((now, wall), &batch_info, options.origin, end, &mut effects);
+                    state.partition.on_appended((now, wall), &batch_info, options.origin, end, &mut effects);
                     (
                         validated.log_append_time,
-                        self.publish(owned, &effects),
+                        self.publish(state, &effects),
                         batch_info.last_offset - base_offset + 1,
                     )
                 }
@@ -305,25 +305,25 @@ impl Replica {
                 }
             };
             // A duplicate may be the retry of a batch whose sync has failed.
-            let synced = self.sync_if_due(owned, &settings, new_records, now);
+            let synced = self.sync_if_due(state, &settings, new_records, now);
             let end = batch_info.last_offset + 1;
             if options.acks != -1 {
-                self.weakly_acked_end.store(owned.partition.log_end(), Ordering::Relaxed);
+                self.weakly_acked_end.store(state.partition.log_end(), Ordering::Relaxed);
             }
             let appended = AppendResult {
                 base_offset: batch_info.base_offset,
                 last_offset: batch_info.last_offset,
                 log_append_time,
-                log_start: owned.partition.log_start(),
+                log_start: state.partition.log_start(),
                 pending_ack: match options.acks {
                     _ if synced.is_none() => PendingAck::failed(ErrorCode::KAFKA_STORAGE_ERROR),
                     // The producer must retry this duplicate until all in-sync replicas have synced it.
                     -1 if self.location().dir.acks_all_fsync == AcksAllFsync::Always
-                        && owned.partition.is_unconfirmed(end) =>
+                        && state.partition.is_unconfirmed(end) =>
                     {
                         PendingAck::failed(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)
                     }
-                    -1 => self.pending_ack(owned, end),
+                    -1 => self.pending_ack(state, end),
                     // Another broker may have become the leader while the write hung.
                     _ if self.is_ineligible_for(IneligibleReason::Hang) => {
                         PendingAck::failed(ErrorCode::KAFKA_STORAGE_ERROR)
@@ -336,7 +336,7 @@ impl Replica {
         let (appended, wakeup) =
             written.unwrap_or(Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR)))?;
         self.wake(wakeup);
-        self.location().dir.agenda.appended(bytes);
+        self.location().dir.upkeep_schedule.record_append(bytes);
         Ok(appended)
     }
 
@@ -351,19 +351,19 @@ impl Replica {
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER` if this broker does not lead in that epoch.
     pub fn durable_to_end(&self, epoch: LeaderEpoch) -> Result<PendingAck, ErrorCode> {
-        let pending_ack = |owned: &mut ReplicaState| {
-            if owned.partition.leads() != Some(epoch) {
+        let pending_ack = |state: &mut ReplicaState| {
+            if state.partition.leads() != Some(epoch) {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
-            let end = owned.partition.log_end();
-            Ok(self.pending_ack(owned, end))
+            let end = state.partition.log_end();
+            Ok(self.pending_ack(state, end))
         };
         self.with_unless(DiskState::Hung, pending_ack).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
     /// Calls [`ottla_replica_core::Partition::commits_alone`]. False if the disk hangs.
     pub fn commits_alone(&self, epoch: LeaderEpoch) -> bool {
-        self.with_unless(DiskState::Hung, |owned| owned.partition.commits_alone(epoch)).unwrap_or(false)
+        self.with_unless(DiskState::Hung, |state| state.partition.commits_alone(epoch)).unwrap_or(false)
     }
 
     /// Returns a [`PendingAck`] that is ready when the readable records before `end` are as durable as with
@@ -373,23 +373,23 @@ impl Replica {
             return PendingAck::DONE;
         }
         let pending_ack =
-            |owned: &mut ReplicaState| self.pending_ack(owned, end.min(owned.partition.high_watermark()));
+            |state: &mut ReplicaState| self.pending_ack(state, end.min(state.partition.high_watermark()));
         self.with_unless(DiskState::Hung, pending_ack)
             .unwrap_or_else(|| PendingAck::failed(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
     /// Returns the pending acks=all acknowledgement of all records before `end`.
-    fn pending_ack(&self, owned: &mut ReplicaState, end: Offset) -> PendingAck {
-        let replicated = owned.partition.high_watermark() >= end;
-        let place = self.location();
-        let sync = match place.dir.acks_all_fsync {
-            AcksAllFsync::Alone => replicated && owned.partition.needs_local_sync(),
+    fn pending_ack(&self, state: &mut ReplicaState, end: Offset) -> PendingAck {
+        let replicated = state.partition.high_watermark() >= end;
+        let location = self.location();
+        let must_sync = match location.dir.acks_all_fsync {
+            AcksAllFsync::Alone => replicated && state.partition.needs_local_sync(),
             AcksAllFsync::Always => true,
             AcksAllFsync::Never => false,
         };
-        let sync = sync && place.reader.recovery_point() < end;
+        let must_sync = must_sync && location.reader.recovery_point() < end;
         // The acknowledgement waits for up to two steps: replication and the local sync.
-        let steps = u8::from(!replicated) + u8::from(sync);
+        let steps = u8::from(!replicated) + u8::from(must_sync);
         if steps == 0 {
             return PendingAck::DONE;
         }
@@ -397,10 +397,10 @@ impl Replica {
         if replicated {
             pending.set_replicated();
         } else {
-            owned.acks.add(end, Arc::clone(&pending));
+            state.acks.add(end, Arc::clone(&pending));
         }
-        if sync {
-            place.dir.syncer.sync(Arc::clone(&place.reader), end, Arc::clone(&pending));
+        if must_sync {
+            location.dir.syncer.sync(Arc::clone(&location.reader), end, Arc::clone(&pending));
         }
         PendingAck(Some(pending))
     }
@@ -422,18 +422,18 @@ impl Replica {
     #[must_use]
     pub(crate) fn sync_if_due(
         self: &Arc<Self>,
-        owned: &mut Locked<'_>,
+        state: &mut Locked<'_>,
         settings: &TopicConfig,
         records: i64,
         now: Millis,
     ) -> Option<()> {
-        owned.unsynced_records += records;
-        if owned.needs_sync || owned.unsynced_records >= settings.flush_messages {
+        state.unsynced_records += records;
+        if state.needs_sync || state.unsynced_records >= settings.flush_messages {
             let synced =
-                Self::with_state_unlocked(owned, |log| self.location().dir.activity.sync(|| log.flush()));
+                Self::with_state_unlocked(state, |log| self.location().dir.activity.sync(|| log.flush()));
             synced.transpose().inspect_err(|error| self.handle_storage_error(error)).ok()?;
-            owned.needs_sync = false;
-            owned.unsynced_records = 0;
+            state.needs_sync = false;
+            state.unsynced_records = 0;
         } else if records > 0 && settings.flush_ms != i64::MAX {
             self.plan_sync(now.plus(settings.flush_ms));
         }
@@ -450,15 +450,15 @@ impl Replica {
         options: &AppendOptions<'_>,
     ) -> Result<(), ProduceRefusal> {
         let stamped = [validated.stamp(base_offset, leader_epoch)];
-        let place = self.location();
-        let written = place.dir.activity.run_write(|| match options.frame {
-            Some(frame) if !validated.recompressed => log.append_pinned(&stamped, &frame.pin(&place.dir)),
+        let location = self.location();
+        let written = location.dir.activity.run_write(|| match options.frame {
+            Some(frame) if !validated.recompressed => log.append_pinned(&stamped, &frame.pin(&location.dir)),
             _ => log.append(&stamped),
         });
         written.map(drop).map_err(|error| {
-            place.dir.fail(&error);
+            location.dir.fail(&error);
             if error.is_disk_full() {
-                disk_full(&place.dir)
+                disk_full(&location.dir)
             } else {
                 ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR)
             }
@@ -507,19 +507,20 @@ impl Replica {
         wall: Millis,
         mut inspector: Option<&mut (dyn Inspector + '_)>,
     ) -> Result<ValidatedBatch, BatchRejection> {
-        check(records, self.rules(settings, options, wall), inspector.as_deref_mut()).or_else(|refusal| {
-            let step_ms = self.clock.uncorrected().since(wall);
-            if refusal.code != ErrorCode::INVALID_TIMESTAMP || step_ms <= 0 {
-                return Err(refusal);
-            }
-            let mut rules = self.rules(settings, options, wall);
-            rules.timestamp_after_max_ms = rules.timestamp_after_max_ms.saturating_add(step_ms);
-            check(records, rules, inspector)
-        })
+        validate_batch(records, self.produce_rules(settings, options, wall), inspector.as_deref_mut())
+            .or_else(|refusal| {
+                let step_ms = self.clock.uncorrected().since(wall);
+                if refusal.code != ErrorCode::INVALID_TIMESTAMP || step_ms <= 0 {
+                    return Err(refusal);
+                }
+                let mut rules = self.produce_rules(settings, options, wall);
+                rules.timestamp_after_max_ms = rules.timestamp_after_max_ms.saturating_add(step_ms);
+                validate_batch(records, rules, inspector)
+            })
     }
 
     /// Returns the validation rules for an append to this topic.
-    fn rules<'a>(
+    fn produce_rules<'a>(
         &'a self,
         settings: &TopicConfig,
         options: &AppendOptions<'_>,
@@ -573,7 +574,7 @@ fn recompresses(records: &[u8], rules: &ProduceRules<'_>) -> bool {
 
 /// Validates a batch. If the batch decompresses to an unusual size or the inspector expects to take long, the
 /// validation runs in [`LONG_CHECKS`], so that it does not block other tasks.
-fn check(
+fn validate_batch(
     records: &Bytes,
     rules: ProduceRules<'_>,
     mut inspector: Option<&mut (dyn Inspector + '_)>,
@@ -591,7 +592,7 @@ fn check(
         // A coordinator holds its lock during the append, so it must not queue behind the batches of clients.
         return pass(&rules, true);
     }
-    let expected = (records.len() as u64).saturating_mul(USUAL_RATIO).saturating_add(4096);
+    let expected = (records.len() as u64).saturating_mul(USUAL_COMPRESSION_RATIO).saturating_add(4096);
     if has_long_inspection
         || expected >= rules.max_uncompressed_bytes
         || (expected > LONG_COMPRESSION && recompresses(records, &rules))

@@ -27,27 +27,27 @@ impl Replica {
         if self.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        let (pending_ack, wakeup) = self.with(|owned| {
-            let to = owned.partition.start_after_deletion(before);
+        let (pending_ack, wakeup) = self.with(|state| {
+            let to = state.partition.start_after_deletion(before);
             let settings = self.settings.load();
             let only_compacts = settings.cleanup_compact && !settings.cleanup_delete;
-            let is_refused = only_compacts || owned.partition.check_writable().is_err();
+            let is_refused = only_compacts || state.partition.check_writable().is_err();
             // A broker that does not lead returns that error instead, so that the client goes to the leader.
             if is_refused && to != Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) {
                 return Err(ErrorCode::POLICY_VIOLATION);
             }
             let to = to?;
-            let wakeup = self.advance_log_start(owned, to);
-            if owned.partition.log_start() < to {
+            let wakeup = self.advance_log_start(state, to);
+            if state.partition.log_start() < to {
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
-            if owned.partition.low_watermark() >= to {
+            if state.partition.low_watermark() >= to {
                 return Ok((PendingAck::DONE, wakeup));
             }
             let pending = AckState::new(1);
             // Drop the entries of requests that have timed out, which only this list still refers to.
-            owned.deletions.retain(|(_, waiting)| Arc::strong_count(waiting) > 1);
-            owned.deletions.push((to, Arc::clone(&pending)));
+            state.deletions.retain(|(_, waiting)| Arc::strong_count(waiting) > 1);
+            state.deletions.push((to, Arc::clone(&pending)));
             Ok((PendingAck(Some(pending)), wakeup))
         })?;
         self.wake(wakeup);
@@ -62,24 +62,24 @@ impl Replica {
     /// Returns the lowest log start offset of the replicas that a deletion waits for; -1 on a follower.
     #[must_use]
     pub fn low_watermark(&self) -> Offset {
-        self.with(|owned| if self.view().is_leader { owned.partition.low_watermark() } else { -1 })
+        self.with(|state| if self.view().is_leader { state.partition.low_watermark() } else { -1 })
     }
 
     /// Advances the log start offset to `to`, unless it is already there. The caller passes the result to
     /// [`wake`](Self::wake) after it has released the lock.
-    pub(crate) fn advance_log_start(&self, owned: &mut ReplicaState, to: Offset) -> Wakeup {
+    pub(crate) fn advance_log_start(&self, state: &mut ReplicaState, to: Offset) -> Wakeup {
         let mut effects = Effects { advance_log_start: Some(to), ..Effects::default() };
-        self.perform(owned, &mut effects);
-        self.publish(owned, &effects)
+        self.perform(state, &mut effects);
+        self.publish(state, &effects)
     }
 
     /// Completes the deletions that all replicas have performed.
-    pub(crate) fn complete_deletions(&self, owned: &mut ReplicaState) {
-        if owned.deletions.is_empty() {
+    pub(crate) fn complete_deletions(&self, state: &mut ReplicaState) {
+        if state.deletions.is_empty() {
             return;
         }
-        let low_watermark = owned.partition.low_watermark();
-        for (_, done) in owned.deletions.extract_if(.., |(to, _)| *to <= low_watermark) {
+        let low_watermark = state.partition.low_watermark();
+        for (_, done) in state.deletions.extract_if(.., |(to, _)| *to <= low_watermark) {
             done.step();
         }
     }

@@ -16,7 +16,7 @@ use crate::{log_dirs::future_log::FutureLog, producer_state};
 impl Replica {
     /// Applies an event. Returns true if the leader proposes an ISR change.
     pub(crate) fn on(&self, event: Event) -> bool {
-        let (wakeup, proposes) = self.with(|owned| self.apply(owned, event));
+        let (wakeup, proposes) = self.with(|state| self.apply(state, event));
         self.wake(wakeup);
         proposes
     }
@@ -27,56 +27,56 @@ impl Replica {
     /// This does not take `writer_lock`, because a fetch changes neither the log nor the decision to admit
     /// a batch. A fetch that arrives during an append is ordered before that append.
     pub(crate) fn follower_fetched(&self, epoch: LeaderEpoch, fetch: FollowerFetch) -> bool {
-        let mut owned = blocking::lock(&self.state);
-        if owned.partition.leads() != Some(epoch) {
+        let mut state = blocking::lock(&self.state);
+        if state.partition.leads() != Some(epoch) {
             return false;
         }
-        let (wakeup, proposes) = self.apply(&mut owned, Event::FollowerFetched(fetch));
-        drop(owned);
+        let (wakeup, proposes) = self.apply(&mut state, Event::FollowerFetched(fetch));
+        drop(state);
         self.wake(wakeup);
         proposes
     }
 
     /// Returns the requests to wake once the lock is released, and whether the leader proposes an ISR change.
-    fn apply(&self, owned: &mut ReplicaState, event: Event) -> (Wakeup, bool) {
+    fn apply(&self, state: &mut ReplicaState, event: Event) -> (Wakeup, bool) {
         let mut effects = Effects::default();
-        if matches!(event, Event::Lead(_)) && owned.partition.loss().is_some() {
+        if matches!(event, Event::Lead(_)) && state.partition.loss().is_some() {
             // Leading clears the data loss flag. Nothing may be committed until that is durable, or the next
             // startup would treat the log as incomplete.
-            owned.partition.await_store();
+            state.partition.await_store();
         }
-        owned.partition.on(self.clock.ticks(), event, &mut effects);
-        self.perform(owned, &mut effects);
-        let wakeup = self.publish(owned, &effects);
-        self.complete_deletions(owned);
+        state.partition.on(self.clock.ticks(), event, &mut effects);
+        self.perform(state, &mut effects);
+        let wakeup = self.publish(state, &effects);
+        self.complete_deletions(state);
         (wakeup, effects.propose_isr.is_some())
     }
 
     /// Checks for lagging followers. Returns true if the leader proposes an ISR change.
     pub(crate) fn on_deadline(&self, now: Millis) -> bool {
         let mut effects = Effects::default();
-        let wakeup = self.with(|owned| {
-            if owned.partition.deadline().is_some_and(|at| at <= now) {
-                owned.partition.on_deadline(now, &mut effects);
+        let wakeup = self.with(|state| {
+            if state.partition.deadline().is_some_and(|at| at <= now) {
+                state.partition.on_deadline(now, &mut effects);
             }
-            self.publish(owned, &effects)
+            self.publish(state, &effects)
         });
         self.wake(wakeup);
         effects.propose_isr.is_some()
     }
 
-    /// Takes the replica out of service and returns its log. Pending acknowledgements fail with `why`, long
-    /// polls look up the replica again, and requests that still hold it find no leader.
-    pub(crate) fn retire(&self, why: ErrorCode) -> Option<Log> {
+    /// Takes the replica out of service and returns its log. Pending acknowledgements fail with `error_code`,
+    /// long polls look up the replica again, and requests that still hold it find no leader.
+    pub(crate) fn retire(&self, error_code: ErrorCode) -> Option<Log> {
         self.removed.store(true, Ordering::Release);
         let leader_epoch = self.view().leader_epoch;
-        let _ = self.with(|owned| {
-            owned.fail_waiting(why);
-            self.apply(owned, Event::Follow { leader: NO_LEADER, leader_epoch })
+        let _ = self.with(|state| {
+            state.fail_waiting(error_code);
+            self.apply(state, Event::Follow { leader: NO_LEADER, leader_epoch })
         });
         // Consumers may wait for this replica even if it does not lead.
         self.wake_all();
-        self.with(|owned| owned.log.take())
+        self.with(|state| state.log.take())
     }
 
     /// Takes the replica out of service for a clean shutdown. Returns its log and future log, unless they are
@@ -84,9 +84,9 @@ impl Replica {
     pub(crate) fn shut_down(&self) -> impl Iterator<Item = Log> + use<> {
         let offline = self.is_offline();
         let high_watermark = self.view().high_watermark;
-        let future = self.with(|owned| {
-            owned.snapshot_producers();
-            owned.future.take()
+        let future = self.with(|state| {
+            state.snapshot_producers();
+            state.future.take()
         });
         let mut log = self.retire(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         if offline {
@@ -100,33 +100,33 @@ impl Replica {
     }
 
     /// Changes the log as `effects` requires, and reports the changes back to the core.
-    pub(crate) fn perform(&self, owned: &mut ReplicaState, effects: &mut Effects) {
-        let Some(log) = &mut owned.log else { return };
-        let future = owned.future.as_deref();
+    pub(crate) fn perform(&self, state: &mut ReplicaState, effects: &mut Effects) {
+        let Some(log) = &mut state.log else { return };
+        let future = state.future.as_deref();
         let mut log = DiskLog {
             replica: self,
             log,
             future,
-            lacks_producers: &mut owned.producer_state_incomplete,
-            lacks_room: &mut owned.lacks_resync_space,
-            is_stored: true,
+            producer_state_incomplete: &mut state.producer_state_incomplete,
+            lacks_resync_space: &mut state.lacks_resync_space,
+            is_loss_stored: true,
         };
-        owned.partition.perform(&mut log, effects);
-        if !log.is_stored {
-            owned.partition.await_store();
+        state.partition.perform(&mut log, effects);
+        if !log.is_loss_stored {
+            state.partition.await_store();
             // Schedule another attempt to write the data loss flag.
-            self.location().dir.unstored.retry_unless(false);
+            self.location().dir.store_retry.retry_unless(false);
         }
     }
 
     /// Publishes a new view and completes acknowledgements. The caller passes the result to
     /// [`wake`](Self::wake), after it has released the lock.
-    pub(crate) fn publish(&self, owned: &mut ReplicaState, effects: &Effects) -> Wakeup {
+    pub(crate) fn publish(&self, state: &mut ReplicaState, effects: &Effects) -> Wakeup {
         if !effects.view_changed {
             return Wakeup::default();
         }
-        owned.count_producers(&self.location().dir.producer_memory);
-        let mut view = PartitionView::of(&owned.partition);
+        state.count_producers(&self.location().dir.producer_memory);
+        let mut view = PartitionView::of(&state.partition);
         let before = {
             let mut published = self.view.lock();
             view.downloads = published.downloads;
@@ -136,28 +136,28 @@ impl Replica {
             self.high_watermark_changed.store(true, Ordering::Relaxed);
         }
         if effects.resigned {
-            owned.fail_waiting(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            state.fail_waiting(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        self.acknowledge(owned);
-        let wakeup = Wakeup::between(&before, &view, owned.unannounced_bytes, owned.uncommitted_bytes);
+        self.acknowledge(state);
+        let wakeup = Wakeup::between(&before, &view, state.unannounced_bytes, state.uncommitted_bytes);
         if view.log_end > before.log_end {
-            owned.unannounced_bytes = 0;
+            state.unannounced_bytes = 0;
         }
         if view.high_watermark >= view.log_end {
-            owned.uncommitted_bytes = 0;
+            state.uncommitted_bytes = 0;
         }
         wakeup
     }
 
     /// Completes the replication step of the acks=all appends that the high watermark has passed.
-    fn acknowledge(&self, owned: &mut ReplicaState) {
-        while let Some((end, pending)) = owned.acks.take_replicated(&owned.partition) {
+    fn acknowledge(&self, state: &mut ReplicaState) {
+        while let Some((end, pending)) = state.acks.take_replicated(&state.partition) {
             pending.set_replicated();
-            let place = self.location();
-            if owned.partition.needs_local_sync() && place.dir.acks_all_fsync == AcksAllFsync::Alone {
+            let location = self.location();
+            if state.partition.needs_local_sync() && location.dir.acks_all_fsync == AcksAllFsync::Alone {
                 // The followers have left since the append, or may leave. So this broker must sync the
                 // records.
-                place.dir.syncer.sync(Arc::clone(&place.reader), end, pending);
+                location.dir.syncer.sync(Arc::clone(&location.reader), end, pending);
             } else {
                 pending.step();
             }
@@ -171,11 +171,11 @@ struct DiskLog<'a> {
     log: &'a mut Log,
     future: Option<&'a FutureLog>,
     /// See [`ReplicaState::producer_state_incomplete`].
-    lacks_producers: &'a mut bool,
+    producer_state_incomplete: &'a mut bool,
     /// See [`ReplicaState::lacks_resync_space`].
-    lacks_room: &'a mut bool,
+    lacks_resync_space: &'a mut bool,
     /// False if the data loss flag could not be written to the RocksDB store.
-    is_stored: bool,
+    is_loss_stored: bool,
 }
 
 impl ReplicaLog for DiskLog<'_> {
@@ -188,12 +188,12 @@ impl ReplicaLog for DiskLog<'_> {
                     tracing::info!("{name} keeps its old log in {} during the resync", path.display());
                     dir.old_log_added();
                 }
-                *self.lacks_room = false;
+                *self.lacks_resync_space = false;
                 return Some(());
             }
             Err(error) if !error.is_disk_full() => self.replica.handle_storage_error(&error),
             // A full disk is logged only the first time.
-            Err(_) if std::mem::replace(self.lacks_room, true) => {}
+            Err(_) if std::mem::replace(self.lacks_resync_space, true) => {}
             Err(error) => tracing::error!(
                 "{name} cannot resync while keeping its old log: {error}. Free disk space. If the other \
                  replicas are healthy, you can also stop the broker and remove {}",
@@ -241,9 +241,13 @@ impl ReplicaLog for DiskLog<'_> {
         truncated?;
         // The producer state is rebuilt from the log, unless no records were removed or it is known to be
         // empty.
-        let known = partition.producers();
-        let is_same = end >= before || (known.is_blank() && !*self.lacks_producers);
-        Some(if is_same { known.clone() } else { self.replica.replay(self.log, self.lacks_producers) })
+        let producers = partition.producers();
+        let is_same = end >= before || (producers.is_blank() && !*self.producer_state_incomplete);
+        Some(if is_same {
+            producers.clone()
+        } else {
+            self.replica.replay(self.log, self.producer_state_incomplete)
+        })
     }
 
     fn reset_to(&mut self, partition: &Partition, at: Offset) -> Option<()> {
@@ -254,14 +258,14 @@ impl ReplicaLog for DiskLog<'_> {
         self.replica.on_disk(|| self.log.truncate_fully_and_start_at(at))
     }
 
-    fn start_from(&mut self, _: &Partition, head: &RemotePrefix) -> Option<()> {
-        let at = head.local_start;
+    fn start_from(&mut self, _: &Partition, prefix: &RemotePrefix) -> Option<()> {
+        let at = prefix.local_start;
         tracing::info!(
             "{}: continues at offset {at}, after the records in remote storage",
             self.replica.name
         );
         self.future.iter().for_each(|future| future.truncate_to(0));
-        self.replica.on_disk(|| self.log.start_from(head))
+        self.replica.on_disk(|| self.log.start_from(prefix))
     }
 
     fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
@@ -279,7 +283,7 @@ impl ReplicaLog for DiskLog<'_> {
     }
 
     fn store_loss(&mut self, partition: &Partition) {
-        self.is_stored &= self.replica.on_disk(|| self.log.set_loss(partition.loss())).is_some();
+        self.is_loss_stored &= self.replica.on_disk(|| self.log.set_loss(partition.loss())).is_some();
         self.replica.location().dir.loss_changed(self.replica.id());
         let name = &self.replica.name;
         match (partition.loss(), partition.role()) {

@@ -39,7 +39,7 @@ struct State {
     changed: Vec<usize>,
     /// Counts the reads. Replicas ignore subscriptions from an earlier read, because its slots may have been
     /// reused for other partitions.
-    round: u64,
+    read_count: u64,
 }
 
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ impl State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeCursor {
     appends: u64,
-    round: u64,
+    read_count: u64,
 }
 
 impl SessionChanges {
@@ -93,17 +93,17 @@ impl SessionChanges {
         let mut state = self.state.lock();
         let changed = std::mem::take(&mut state.changed);
         changed.iter().for_each(|slot| state.slots[*slot].is_changed = false);
-        state.round += 1;
-        (changed, ChangeCursor { appends, round: state.round })
+        state.read_count += 1;
+        (changed, ChangeCursor { appends, read_count: state.read_count })
     }
 
     /// Registers `poll` for later appends to any of the replicas. Returns false if there was an append since
-    /// `mark`, in which case the caller must check the replicas again instead of waiting.
+    /// `cursor`, in which case the caller must check the replicas again instead of waiting.
     #[must_use]
-    pub fn watch(&self, poll: &LongPoll, mark: ChangeCursor) -> bool {
+    pub fn watch(&self, poll: &LongPoll, cursor: ChangeCursor) -> bool {
         self.waiting.register(poll.waiter());
         fence(Ordering::SeqCst);
-        self.appends.load(Ordering::Acquire) == mark.appends
+        self.appends.load(Ordering::Acquire) == cursor.appends
     }
 
     /// Marks a slot as changed, without waking a request.
@@ -124,7 +124,7 @@ impl SessionChanges {
     pub fn forget(&self, slot: usize) {
         let reporter = {
             let mut state = self.state.lock();
-            state.round += 1;
+            state.read_count += 1;
             std::mem::take(&mut state.slot(slot).reporter)
         };
         if let Some(replica) = reporter.upgrade() {
@@ -136,7 +136,7 @@ impl SessionChanges {
     pub fn close(&self) {
         let slots = {
             let mut state = self.state.lock();
-            state.round += 1;
+            state.read_count += 1;
             state.slots.len()
         };
         (0..slots).for_each(|slot| self.forget(slot));
@@ -156,7 +156,7 @@ pub(crate) struct SessionSubscribers {
 impl SessionSubscribers {
     /// Reports a change to all sessions. `bytes` is the size of the new records that they can read; `None`
     /// for changes that no poll waits for. The caller has published the new view before.
-    pub(crate) fn changed(&self, replica: &Replica, bytes: Option<usize>) {
+    pub(crate) fn notify_change(&self, replica: &Replica, bytes: Option<usize>) {
         // Pairs with the fence in `add`: either this thread sees the session, or the session sees the view.
         fence(Ordering::SeqCst);
         if self.count.load(Ordering::Relaxed) == 0 {
@@ -180,18 +180,20 @@ impl SessionSubscribers {
         self.count.store(list.len(), Ordering::Relaxed);
     }
 
-    /// Subscribes a session's `slot` to `replica`, unless it is already subscribed or `mark` is from an
+    /// Subscribes a session's `slot` to `replica`, unless it is already subscribed or `cursor` is from an
     /// earlier read of the session.
     pub(crate) fn add(
         &self,
         replica: &Arc<Replica>,
         changes: &Arc<SessionChanges>,
         slot: usize,
-        mark: ChangeCursor,
+        cursor: ChangeCursor,
     ) {
         let mut list = self.list.lock();
         let mut state = changes.state.lock();
-        if state.round == mark.round && !std::ptr::eq(state.slot(slot).reporter.as_ptr(), &**replica) {
+        if state.read_count == cursor.read_count
+            && !std::ptr::eq(state.slot(slot).reporter.as_ptr(), &**replica)
+        {
             state.slot(slot).reporter = Arc::downgrade(replica);
             if list.len() == list.capacity() {
                 // Most replicas have one or two sessions, and `push` would make room for four.

@@ -19,21 +19,22 @@ pub(crate) type Locked<'a> = MutexGuard<'a, ReplicaState>;
 impl Replica {
     /// Calls `f` under both locks.
     pub(crate) fn with<T>(&self, f: impl FnOnce(&mut ReplicaState) -> T) -> T {
-        self.with_guard(|owned| f(owned))
+        self.with_guard(|state| f(state))
     }
 
-    /// Same as [`with`](Self::with). Returns `None` instead of waiting while the disk is in `state` or worse.
+    /// Same as [`with`](Self::with). Returns `None` instead of waiting while the disk is in `disk_state` or
+    /// worse.
     pub(crate) fn with_unless<T>(
         &self,
-        state: DiskState,
+        disk_state: DiskState,
         f: impl FnOnce(&mut ReplicaState) -> T,
     ) -> Option<T> {
-        self.with_guard_unless(state, |owned| f(owned))
+        self.with_guard_unless(disk_state, |owned| f(owned))
     }
 
     /// Same as [`with`](Self::with), for callers of [`with_state_unlocked`](Self::with_state_unlocked).
     pub(crate) fn with_guard<T>(&self, f: impl FnOnce(&mut Locked<'_>) -> T) -> T {
-        let _turn = blocking::lock(&self.writer_lock);
+        let _writer_guard = blocking::lock(&self.writer_lock);
         disk_writers::writing_to(self.address(), || f(&mut self.state.lock()))
     }
 
@@ -41,22 +42,22 @@ impl Replica {
     /// [`with_state_unlocked`](Self::with_state_unlocked).
     pub(crate) fn with_guard_unless<T>(
         &self,
-        state: DiskState,
+        disk_state: DiskState,
         f: impl FnOnce(&mut Locked<'_>) -> T,
     ) -> Option<T> {
-        let _turn = blocking::lock_unless(&self.writer_lock, || self.has_reached(state))?;
+        let _writer_guard = blocking::lock_unless(&self.writer_lock, || self.has_reached(disk_state))?;
         Some(disk_writers::writing_to(self.address(), || f(&mut self.state.lock())))
     }
 
     /// Calls `work` with the log, and releases the state lock meanwhile so that readers can proceed. `None`
     /// if the replica was removed.
     pub(crate) fn with_state_unlocked<T>(
-        owned: &mut Locked<'_>,
+        state: &mut Locked<'_>,
         work: impl FnOnce(&mut Log) -> T,
     ) -> Option<T> {
-        let mut log = owned.log.take()?;
-        let result = MutexGuard::unlocked(owned, || work(&mut log));
-        owned.log = Some(log);
+        let mut log = state.log.take()?;
+        let result = MutexGuard::unlocked(state, || work(&mut log));
+        state.log = Some(log);
         Some(result)
     }
 
@@ -66,16 +67,21 @@ impl Replica {
         f(&blocking::lock(&self.state))
     }
 
-    /// Same as [`peek`](Self::peek). Returns `None` instead of waiting while the disk is in `state` or worse.
-    pub(crate) fn peek_unless<T>(&self, state: DiskState, f: impl FnOnce(&ReplicaState) -> T) -> Option<T> {
-        blocking::lock_unless(&self.state, || self.has_reached(state)).map(|owned| f(&owned))
+    /// Same as [`peek`](Self::peek). Returns `None` instead of waiting while the disk is in `disk_state` or
+    /// worse.
+    pub(crate) fn peek_unless<T>(
+        &self,
+        disk_state: DiskState,
+        f: impl FnOnce(&ReplicaState) -> T,
+    ) -> Option<T> {
+        blocking::lock_unless(&self.state, || self.has_reached(disk_state)).map(|owned| f(&owned))
     }
 
     /// Fails the requests that wait for other replicas, unless the state is locked. The task that holds the
     /// writer lock is blocked and cannot respond, so its connection is closed.
     pub(crate) fn release_writers(&self, code: ErrorCode) {
-        if let Some(mut owned) = self.state.try_lock() {
-            owned.fail_waiting(code);
+        if let Some(mut state) = self.state.try_lock() {
+            state.fail_waiting(code);
         }
         if self.writer_lock.is_locked() {
             disk_writers::disconnect(self.address());
@@ -93,10 +99,10 @@ impl Replica {
         self.disk_state() == DiskState::Hung || self.with_unless(DiskState::Hung, |_| ()).is_none()
     }
 
-    /// True if the disk is in `state` or worse. Also marks the disk as in use, so that the watchdog probes it
-    /// while the caller waits.
-    fn has_reached(&self, state: DiskState) -> bool {
+    /// True if the disk is in `disk_state` or worse. Also marks the disk as in use, so that the watchdog
+    /// probes it while the caller waits.
+    fn has_reached(&self, disk_state: DiskState) -> bool {
         self.location().dir.activity.mark_in_use();
-        self.disk_state() >= state
+        self.disk_state() >= disk_state
     }
 }

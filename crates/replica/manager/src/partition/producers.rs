@@ -33,7 +33,7 @@ const GROWTH: usize = 20;
 
 /// Aborted transactions that are only in memory.
 struct InMemoryAborted {
-    place: Arc<LogLocation>,
+    location: Arc<LogLocation>,
     /// The RocksDB store has the transactions whose markers are before this offset.
     end: Offset,
     newest: Vec<AbortedTransaction>,
@@ -89,16 +89,16 @@ impl Replica {
     /// Rebuilds the producer state if corrupt batches were skipped the last time. Returns true if it is now
     /// complete.
     pub(crate) fn complete_producers(&self) -> bool {
-        let (is_complete, wakeup) = self.with(|owned| {
-            let log = if owned.producer_state_incomplete { owned.log.as_ref() } else { None };
+        let (is_complete, wakeup) = self.with(|state| {
+            let log = if state.producer_state_incomplete { state.log.as_ref() } else { None };
             let Some(log) = log else {
                 return (true, Default::default());
             };
-            let producers = self.replay(log, &mut owned.producer_state_incomplete);
-            owned.partition.set_producers(producers);
+            let producers = self.replay(log, &mut state.producer_state_incomplete);
+            state.partition.set_producers(producers);
             (
-                !owned.producer_state_incomplete,
-                self.publish(owned, &Effects { view_changed: true, ..Effects::default() }),
+                !state.producer_state_incomplete,
+                self.publish(state, &Effects { view_changed: true, ..Effects::default() }),
             )
         });
         self.wake(wakeup);
@@ -119,11 +119,11 @@ impl Replica {
     /// Prepares the producer state for a checkpoint.
     pub(crate) fn checkpoint_producers(&self) {
         self.store_aborted();
-        self.with(|owned| {
-            let size = owned.partition.producers().snapshot_size();
-            let has_none = owned.log.as_ref().is_some_and(|log| log.producer_snapshot().is_none());
-            if size <= CHEAP_SNAPSHOT || has_none || owned.bytes_since_snapshot >= GROWTH * size {
-                owned.snapshot_producers();
+        self.with(|state| {
+            let size = state.partition.producers().snapshot_size();
+            let has_none = state.log.as_ref().is_some_and(|log| log.producer_snapshot().is_none());
+            if size <= CHEAP_SNAPSHOT || has_none || state.bytes_since_snapshot >= GROWTH * size {
+                state.snapshot_producers();
             }
         });
     }
@@ -131,26 +131,26 @@ impl Replica {
     /// Returns the aborted transactions with records in `offsets`, ordered by the offsets of their markers.
     /// `None` if the RocksDB store fails, or if the log has been moved or removed in the meantime.
     pub(crate) fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<AbortedTransaction>> {
-        let newest = self.peek(|owned| self.newest_aborted(owned, &offsets));
+        let newest = self.peek(|state| self.newest_aborted(state, &offsets));
         self.with_stored_aborted(offsets, newest)
     }
 
     /// Same as [`aborted`](Self::aborted), for the holder of the lock.
     pub(crate) fn aborted_in(
         &self,
-        owned: &ReplicaState,
+        state: &ReplicaState,
         offsets: Range<Offset>,
     ) -> Option<Vec<AbortedTransaction>> {
-        let newest = self.newest_aborted(owned, &offsets);
+        let newest = self.newest_aborted(state, &offsets);
         self.with_stored_aborted(offsets, newest)
     }
 
     /// Collects the aborted transactions in `offsets` that the RocksDB store does not have.
-    fn newest_aborted(&self, owned: &ReplicaState, offsets: &Range<Offset>) -> InMemoryAborted {
-        let place = Arc::clone(&self.location());
-        let end = place.reader.aborted_end();
-        let newest = owned.partition.producers().aborted(offsets.start.max(end), offsets.end).collect();
-        InMemoryAborted { place, end, newest }
+    fn newest_aborted(&self, state: &ReplicaState, offsets: &Range<Offset>) -> InMemoryAborted {
+        let location = Arc::clone(&self.location());
+        let end = location.reader.aborted_end();
+        let newest = state.partition.producers().aborted(offsets.start.max(end), offsets.end).collect();
+        InMemoryAborted { location, end, newest }
     }
 
     /// Prepends the older aborted transactions from the RocksDB store to `newest`.
@@ -159,12 +159,13 @@ impl Replica {
         offsets: Range<Offset>,
         newest: InMemoryAborted,
     ) -> Option<Vec<AbortedTransaction>> {
-        let InMemoryAborted { place, end, newest } = newest;
+        let InMemoryAborted { location, end, newest } = newest;
         if offsets.start >= end {
             return Some(newest);
         }
-        let stored =
-            place.dir.ok_or_fail(place.dir.activity.run_read(|| place.reader.aborted(offsets, end)))?;
-        (!place.reader.is_removed()).then(|| [stored, newest].concat())
+        let stored = location
+            .dir
+            .ok_or_fail(location.dir.activity.run_read(|| location.reader.aborted(offsets, end)))?;
+        (!location.reader.is_removed()).then(|| [stored, newest].concat())
     }
 }

@@ -149,7 +149,7 @@ impl Replica {
             cached.map_or_else(|| block_in_place_if(max_bytes > LONG_READ, read), Ok)
         };
         let mut fetched = match slice {
-            Ok(slice) => self.fetched(view, request, slice),
+            Ok(slice) => self.build_read_result(view, request, slice),
             Err(code) => refuse(code),
         };
         // If the last offsets of the log have no batch, a follower needs an empty one to reach the log end.
@@ -162,8 +162,9 @@ impl Replica {
         }
         // If the segment was offloaded during this read, its records are still readable remotely, but its
         // aborted transactions are gone locally too, so read again.
-        let may_be_wrong = fetched.error == ErrorCode::OFFSET_OUT_OF_RANGE || fetched.aborted.is_some();
-        if may_be_wrong && self.is_offloaded(from, &view) {
+        let may_be_affected_by_offload =
+            fetched.error == ErrorCode::OFFSET_OUT_OF_RANGE || fetched.aborted.is_some();
+        if may_be_affected_by_offload && self.is_offloaded(from, &view) {
             return self.read(request);
         }
         // The first batch exceeded the limit, in which case Kafka returns no list of aborted transactions.
@@ -183,11 +184,11 @@ impl Replica {
     }
 
     fn divergence(&self, position: &FetchPosition) -> Option<EpochEnd> {
-        self.peek(|owned| owned.partition.divergence(position))
+        self.peek(|state| state.partition.divergence(position))
     }
 
     /// Builds the result for the batches in `slice`, adding the aborted transactions for `read_committed`.
-    fn fetched(&self, view: PartitionView, request: &ReadRequest, slice: LogSlice) -> ReadResult {
+    fn build_read_result(&self, view: PartitionView, request: &ReadRequest, slice: LogSlice) -> ReadResult {
         let aborted = (request.reader == FetchIsolation::Committed).then(|| {
             // Most logs have no aborted transactions, and then no lock is needed.
             let has_none =
@@ -199,14 +200,14 @@ impl Replica {
         }
         // Catch-up reads by followers are not throttled, because they improve durability, and the same
         // response also carries current records.
-        let yields = !matches!(request.reader, FetchIsolation::Follower(_));
+        let is_throttled = !matches!(request.reader, FetchIsolation::Follower(_));
         let backlog_read_time =
-            if yields { slice.backlog.as_ref().and_then(|backlog| backlog.busy) } else { None };
+            if is_throttled { slice.backlog.as_ref().and_then(|backlog| backlog.busy) } else { None };
         let lease = slice
             .backlog
             .map(|backlog| FramePart::Bytes(Bytes::from_owner(UntilSent { _lease: backlog.lease })));
         ReadResult {
-            records: slice.parts.into_iter().map(part).chain(lease).collect(),
+            records: slice.parts.into_iter().map(to_frame_part).chain(lease).collect(),
             backlog_read_time,
             bytes: slice.bytes,
             end: slice.end,
@@ -228,7 +229,7 @@ impl AsRef<[u8]> for UntilSent {
     }
 }
 
-fn part(part: storage::SliceChunk) -> FramePart {
+fn to_frame_part(part: storage::SliceChunk) -> FramePart {
     match part {
         storage::SliceChunk::Memory(bytes) => FramePart::Bytes(bytes),
         storage::SliceChunk::File { file, offset, len } => FramePart::File { file, offset, len },

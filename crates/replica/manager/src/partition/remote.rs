@@ -58,7 +58,7 @@ pub trait RemoteLogs: Send + Sync + 'static {
         replica: &Replica,
         log: &Lineage,
         timestamp: i64,
-        room: &mut ottla_records::ReserveMemory<'_>,
+        reserve_memory: &mut ottla_records::ReserveMemory<'_>,
     ) -> Poll<Result<Option<TimestampAndOffset>, ErrorCode>>;
 
     /// Returns the leader epochs and producer state before `end`, for a follower whose local log will begin
@@ -136,7 +136,7 @@ impl Replica {
             was_tiered,
             self.remote().is_some(),
         ) {
-            self.wake(self.with(|owned| self.advance_log_start(owned, view.local_start)));
+            self.wake(self.with(|state| self.advance_log_start(state, view.local_start)));
         }
     }
 
@@ -145,7 +145,7 @@ impl Replica {
         // The log changes before the view does, but both under the lock, so taking the lock waits for the new
         // view.
         let on_disk = self.location().reader.log_start();
-        let published = || self.with(|owned| owned.partition.local_start());
+        let published = || self.with(|state| state.partition.local_start());
         (seen.local_start..on_disk).contains(&offset) && published() > offset
     }
 

@@ -28,21 +28,26 @@ pub(crate) enum RetentionAction {
 
 impl Replica {
     /// Returns the sizes and ages of the segments. `None` if the log is not in service.
-    pub(crate) fn stored_segments(&self, owned: &ReplicaState, now: Millis) -> Option<Vec<RetentionSegment>> {
-        if owned.log.is_none() || self.is_offline() || self.disk_state() != DiskState::Healthy {
+    pub(crate) fn stored_segments(&self, state: &ReplicaState, now: Millis) -> Option<Vec<RetentionSegment>> {
+        if state.log.is_none() || self.is_offline() || self.disk_state() != DiskState::Healthy {
             return None;
         }
         let settings = self.settings.load();
-        let place = self.location();
+        let location = self.location();
         let needs_age = limits(&settings).ms >= 0 || settings.tiering.is_some();
-        let segments = place.reader.segments();
+        let segments = location.reader.segments();
         let active = segments.last().map_or(0, |segment| segment.base_offset);
-        Some(segments.iter().map(|segment| stored(segment, active, &place.reader, needs_age, now)).collect())
+        Some(
+            segments
+                .iter()
+                .map(|segment| retention_segment(segment, active, &location.reader, needs_age, now))
+                .collect(),
+        )
     }
 
     /// Applies the rules of retention to the log. `None` if there is nothing to do or to report.
-    pub(crate) fn check_retention(&self, owned: &ReplicaState, now: Millis) -> Option<RetentionAction> {
-        let mut segments = self.stored_segments(owned, now)?;
+    pub(crate) fn check_retention(&self, state: &ReplicaState, now: Millis) -> Option<RetentionAction> {
+        let mut segments = self.stored_segments(state, now)?;
         if self.tiering().is_some_and(|tiering| tiering.uploads_enabled && tiering.local_retention_ms >= 0) {
             // Local retention expires no records, so it can use the file's modification time instead of
             // letting a timestamp in the future fill the disk (KAFKA-20609).
@@ -50,17 +55,18 @@ impl Replica {
                 segment.newest = self.location().reader.last_write(segment.base).unwrap_or(segment.newest);
             }
         }
-        let partition = &owned.partition;
+        let partition = &state.partition;
         let log = partition.stored_log(&segments);
         let settings = self.settings.load();
-        let is_spared = settings.cleanup_compact
+        let is_retention_paused = settings.cleanup_compact
             && self.remote().is_some_and(|it| it.is_retention_paused_after_restore());
-        let mut limits = if is_spared { RetentionLimits::NONE } else { limits(&settings) };
-        let due = match self.tiering().filter(|tiering| tiering.uploads_enabled) {
+        let mut limits = if is_retention_paused { RetentionLimits::NONE } else { limits(&settings) };
+        let action = match self.tiering().filter(|tiering| tiering.uploads_enabled) {
             Some(tiering) => {
                 limits =
                     RetentionLimits { ms: tiering.local_retention_ms, bytes: tiering.local_retention_bytes };
-                self.offloaded(&log, &partition.lineage(), limits, now).map(RetentionAction::Offload)
+                self.segments_to_offload(&log, &partition.lineage(), limits, now)
+                    .map(RetentionAction::Offload)
             }
             // If the log start offset stays the same, segments are only deleted locally, and no record
             // expires.
@@ -69,14 +75,14 @@ impl Replica {
                 false => RetentionAction::Offload(expired),
             }),
         };
-        due.or_else(|| {
+        action.or_else(|| {
             log.blocked_by_future_timestamp(limits, now).copied().map(RetentionAction::FutureTimestamp)
         })
     }
 
     /// Returns the segments to offload: those that are past the local retention limits and whose uploads this
     /// broker has verified.
-    fn offloaded(
+    fn segments_to_offload(
         &self,
         log: &RetentionLog<'_>,
         lineage: &Lineage,
@@ -88,7 +94,7 @@ impl Replica {
         log.offloaded(limits, now, remote.verified_end(self, lineage, due.log_start))
     }
 
-    pub(crate) fn warn_of_future(&self, segment: &RetentionSegment, now: Millis) {
+    pub(crate) fn warn_of_future_timestamp(&self, segment: &RetentionSegment, now: Millis) {
         tracing::warn!(
             "{}: retention waits for a timestamp in the future: {} has a record that is {} s ahead. This segment and all \
              later ones stay. Correct the producer's clock, or lower message.timestamp.after.max.ms",
@@ -109,20 +115,20 @@ impl Replica {
                 .inspect_err(|error| self.handle_storage_error(error))
                 .ok()?;
         }
-        let wakeup = self.with(|owned| {
-            let due = self.check_retention(owned, now)?;
+        let wakeup = self.with(|state| {
+            let action = self.check_retention(state, now)?;
             let (RetentionAction::Delete(ExpiredSegments { log_start, roll })
-            | RetentionAction::Offload(ExpiredSegments { log_start, roll })) = due
+            | RetentionAction::Offload(ExpiredSegments { log_start, roll })) = action
             else {
                 return None;
             };
             if roll {
-                let log = owned.log.as_mut()?;
+                let log = state.log.as_mut()?;
                 self.on_disk(|| log.roll())?;
             }
-            match due {
-                RetentionAction::Delete(_) => Some(self.advance_log_start(owned, log_start)),
-                _ => self.offload(owned, log_start),
+            match action {
+                RetentionAction::Delete(_) => Some(self.advance_log_start(state, log_start)),
+                _ => self.offload(state, log_start),
             }
         })?;
         self.wake(wakeup);
@@ -130,41 +136,41 @@ impl Replica {
     }
 
     /// Advances the local log start offset to `to`. The earlier records stay readable in remote storage.
-    fn offload(&self, owned: &mut ReplicaState, to: Offset) -> Option<Wakeup> {
+    fn offload(&self, state: &mut ReplicaState, to: Offset) -> Option<Wakeup> {
         let mut effects = Effects::default();
         let is_synced = self.location().reader.recovery_point() >= to;
         // A future log has different segment boundaries and must start at one of them, so offloading waits
         // for the move.
-        let must_wait = owned.future.is_some() || self.may_lack_aborts.load(Ordering::Acquire);
-        if to > owned.partition.local_start() && is_synced && !must_wait {
-            let aborted = self.aborted_in(owned, to..to)?;
+        let must_wait = state.future.is_some() || self.may_lack_aborts.load(Ordering::Acquire);
+        if to > state.partition.local_start() && is_synced && !must_wait {
+            let aborted = self.aborted_in(state, to..to)?;
             let producers =
-                producer_state::snapshot(&owned.partition.producers().at_local_start(to, &aborted));
-            let log = owned.log.as_mut()?;
+                producer_state::snapshot(&state.partition.producers().at_local_start(to, &aborted));
+            let log = state.log.as_mut()?;
             self.on_disk(|| log.offload(to, producers))?;
-            owned.partition.on(Millis(0), Event::Offloaded { to }, &mut effects);
+            state.partition.on(Millis(0), Event::Offloaded { to }, &mut effects);
         }
-        Some(self.publish(owned, &effects))
+        Some(self.publish(state, &effects))
     }
 
     /// Removes the segments below the log start from the log. Returns the files that are left to remove.
     /// Does not take the partition's lock, because appends would then wait for syncs.
     pub(crate) fn detach_expired(&self, dir: &Dir) -> Option<DetachedSegments> {
-        let place = Arc::clone(&self.location());
-        let mut head = DetachedSegments::default();
-        if !self.is_in_service() || place.dir.number != dir.number {
+        let location = Arc::clone(&self.location());
+        let mut detached = DetachedSegments::default();
+        if !self.is_in_service() || location.dir.number != dir.number {
             return None;
         }
-        dir.fail_on_error(place.reader.detach_below_start(&mut head));
-        if head.deletion.segments == 0 {
+        dir.fail_on_error(location.reader.detach_below_start(&mut detached));
+        if detached.deletion.segments == 0 {
             // The disk may have been too full to store the new log start offset.
             return None;
         }
         tracing::info!(
-            partition = %self.name, segments = head.deletion.segments, bytes = head.deletion.bytes,
+            partition = %self.name, segments = detached.deletion.segments, bytes = detached.deletion.bytes,
             log_start = self.view().local_start, "deleted old segments"
         );
-        Some(head)
+        Some(detached)
     }
 }
 
@@ -178,7 +184,7 @@ pub(crate) fn limits(topic: &TopicConfig) -> RetentionLimits {
 }
 
 /// Returns the size and age of a segment. `active` is the base offset of the active segment.
-fn stored(
+fn retention_segment(
     segment: &SegmentInfo,
     active: Offset,
     log: &LogReader,

@@ -7,7 +7,7 @@ use ottla_types::ErrorCode;
 use crate::{AppendResult, FetchIsolation, ProduceRefusal, Replica};
 
 /// Errors that clients cause, and temporary errors. Kafka does not count them as failed requests.
-const USUAL: [ErrorCode; 11] = [
+const EXPECTED_ERRORS: [ErrorCode; 11] = [
     ErrorCode::NONE,
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -34,7 +34,7 @@ impl Replica {
             Err(refusal) if refusal.code == ErrorCode::MESSAGE_TOO_LARGE => {
                 self.traffic.add(TopicCounter::BytesRejected, bytes);
             }
-            Err(refusal) if !USUAL.contains(&refusal.code) => {
+            Err(refusal) if !EXPECTED_ERRORS.contains(&refusal.code) => {
                 self.traffic.add(TopicCounter::FailedProduceRequests, 1)
             }
             Err(_) => {}
@@ -43,7 +43,7 @@ impl Replica {
 
     /// Counts the cause of a failed validation.
     pub(crate) fn count_invalid(&self, refusal: &BatchRejection) {
-        match refusal.defect {
+        match refusal.cause {
             Some(RejectionCause::Checksum) => self.traffic.add(TopicCounter::InvalidMessageCrcRecords, 1),
             Some(RejectionCause::OffsetOrSequence) => {
                 self.traffic.add(TopicCounter::InvalidOffsetOrSequenceRecords, 1)
@@ -58,7 +58,7 @@ impl Replica {
     /// Counts a read for a Fetch request.
     pub fn count_read(&self, error: ErrorCode) {
         self.traffic.add(TopicCounter::TotalFetchRequests, 1);
-        if !USUAL.contains(&error) {
+        if !EXPECTED_ERRORS.contains(&error) {
             self.traffic.add(TopicCounter::FailedFetchRequests, 1);
         }
     }

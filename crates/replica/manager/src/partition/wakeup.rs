@@ -24,8 +24,8 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
-    fn of(&self, followers: bool) -> &Readers {
-        if followers { &self.followers } else { &self.consumers }
+    fn of(&self, is_follower: bool) -> &Readers {
+        if is_follower { &self.followers } else { &self.consumers }
     }
 }
 
@@ -41,9 +41,9 @@ impl Readers {
     fn wake(&self, replica: &Replica, change: Change) {
         match change {
             Change::None => {}
-            Change::Offsets => self.sessions.changed(replica, None),
+            Change::Offsets => self.sessions.notify_change(replica, None),
             Change::Records(bytes) => {
-                self.sessions.changed(replica, Some(bytes));
+                self.sessions.notify_change(replica, Some(bytes));
                 self.polls.notify(bytes);
             }
         }
@@ -132,23 +132,23 @@ impl Replica {
     }
 
     /// Lets waiting consumers read again, because a download from remote storage has ended.
-    pub fn downloaded(&self) {
+    pub fn on_download_finished(&self) {
         let mut view = self.view.lock();
         view.downloads = view.downloads.wrapping_add(1);
         drop(view);
         self.waiters.consumers.wake(self, Change::ANY);
     }
 
-    /// Subscribes a session's `slot` to later changes of this replica. `mark` is from the session's latest
+    /// Subscribes a session's `slot` to later changes of this replica. `cursor` is from the session's latest
     /// [`SessionChanges::take`]. Read the replica only after this call, because a change in between would
     /// otherwise be missed.
-    pub fn subscribe(self: &Arc<Self>, changes: &Arc<SessionChanges>, slot: usize, mark: ChangeCursor) {
-        self.sessions(changes.is_for_follower()).add(self, changes, slot, mark);
+    pub fn subscribe(self: &Arc<Self>, changes: &Arc<SessionChanges>, slot: usize, cursor: ChangeCursor) {
+        self.sessions(changes.is_for_follower()).add(self, changes, slot, cursor);
     }
 
     /// Returns the fetch sessions of followers, or those of consumers.
-    pub(crate) fn sessions(&self, followers: bool) -> &SessionSubscribers {
-        &self.waiters.of(followers).sessions
+    pub(crate) fn sessions(&self, is_follower: bool) -> &SessionSubscribers {
+        &self.waiters.of(is_follower).sessions
     }
 }
 

@@ -55,17 +55,17 @@ impl AssignmentQueue {
     /// Fills the next request. `assigned` returns the directory in the metadata, or `None` for a deleted
     /// partition. Returns the assignments that need no request, because the metadata already has them.
     fn fill_request(&mut self, assigned: impl Fn(TopicPartitionId) -> Option<Uuid>) -> ReplicaDirs {
-        let mut known = ReplicaDirs::new();
+        let mut already_assigned = ReplicaDirs::new();
         while self.sent.len() < MAX_REPLICAS
             && let Some((id, dir)) = self.queued.pop_first()
         {
             match assigned(id) {
-                Some(assigned) if assigned == dir => known.insert(id, dir),
+                Some(assigned) if assigned == dir => already_assigned.insert(id, dir),
                 Some(_) => self.sent.insert(id, dir),
                 None => None,
             };
         }
-        known
+        already_assigned
     }
 
     /// Ends the current request. Failed assignments are queued again, unless a newer one is queued for the
@@ -83,7 +83,7 @@ pub(crate) struct Assignments {
     registry: Arc<ReplicaRegistry>,
     pending: Mutex<AssignmentQueue>,
     /// Number of assignments that the controller does not know yet.
-    left: watch::Sender<usize>,
+    unconfirmed_count: watch::Sender<usize>,
     /// Wakes the task when there is something to send.
     signal: Arc<Notify>,
     task: OnceLock<Task>,
@@ -92,8 +92,8 @@ pub(crate) struct Assignments {
 impl Assignments {
     pub(crate) fn new(registry: Arc<ReplicaRegistry>) -> Self {
         let pending = Mutex::default();
-        let left = watch::Sender::new(0);
-        Self { registry, pending, left, signal: Arc::default(), task: OnceLock::new() }
+        let unconfirmed_count = watch::Sender::new(0);
+        Self { registry, pending, unconfirmed_count, signal: Arc::default(), task: OnceLock::new() }
     }
 
     /// Starts the task that sends the requests.
@@ -115,23 +115,23 @@ impl Assignments {
     /// True if the controller must know the directory of each replica. Old metadata versions do not record
     /// directories.
     pub(crate) fn are_required(&self) -> bool {
-        self.task.get().is_some() && self.has_dirs()
+        self.task.get().is_some() && self.metadata_has_dirs()
     }
 
-    fn has_dirs(&self) -> bool {
+    fn metadata_has_dirs(&self) -> bool {
         self.registry.image().feature_level(feature::METADATA_VERSION) >= directory::LEVEL
     }
 
     fn update<T>(&self, f: impl FnOnce(&mut AssignmentQueue) -> T) -> T {
         let mut pending = self.pending.lock();
         let result = f(&mut pending);
-        self.left.send_replace(pending.queued.len() + pending.sent.len());
+        self.unconfirmed_count.send_replace(pending.queued.len() + pending.sent.len());
         result
     }
 
     /// Reports that this broker's replica is in `dir`.
     pub(crate) fn assign(&self, id: TopicPartitionId, dir: Uuid) {
-        if self.has_dirs() && self.update(|pending| pending.add(id, dir)) {
+        if self.metadata_has_dirs() && self.update(|pending| pending.add(id, dir)) {
             self.signal.notify_one();
         }
     }
@@ -150,7 +150,7 @@ impl Assignments {
         let add = |pending: &mut AssignmentQueue| {
             replica.reported_dir().is_some_and(|dir| pending.add_again(replica.id(), dir))
         };
-        if self.has_dirs() && self.update(add) {
+        if self.metadata_has_dirs() && self.update(add) {
             self.signal.notify_one();
         }
     }
@@ -168,24 +168,24 @@ impl Assignments {
 
     /// True if the controller has accepted all reports, and therefore knows of all ineligible replicas.
     pub(crate) fn are_confirmed(&self) -> bool {
-        self.are_required() && *self.left.borrow() == 0
+        self.are_required() && *self.unconfirmed_count.borrow() == 0
     }
 
     /// Waits until the controller knows the directories of all replicas.
-    pub(crate) async fn finished(&self) {
+    pub(crate) async fn wait_until_confirmed(&self) {
         // Fails only if the sender is dropped, and `self` holds it.
-        let _ = self.left.subscribe().wait_for(|left| *left == 0).await;
+        let _ = self.unconfirmed_count.subscribe().wait_for(|left| *left == 0).await;
     }
 
     /// Returns the assignments for the next request.
     fn next_request(&self) -> ReplicaDirs {
-        let (known, sent) = self.update(|pending| {
+        let (already_assigned, sent) = self.update(|pending| {
             // The image is read under the lock. If a newer image has a different directory, `assign` then
             // queues this broker's directory again.
-            let known = pending.fill_request(|id| self.registry.assigned_dir(id));
-            (known, pending.sent.clone())
+            let already_assigned = pending.fill_request(|id| self.registry.assigned_dir(id));
+            (already_assigned, pending.sent.clone())
         });
-        known.into_iter().for_each(|(id, dir)| self.confirm(id, dir));
+        already_assigned.into_iter().for_each(|(id, dir)| self.confirm(id, dir));
         sent
     }
 
@@ -194,7 +194,7 @@ impl Assignments {
         let future = self
             .registry
             .by_id(id)
-            .and_then(|replica| replica.with_unless(DiskState::Stalled, |owned| owned.future.clone())?);
+            .and_then(|replica| replica.with_unless(DiskState::Stalled, |state| state.future.clone())?);
         if let Some(future) = future.filter(|future| future.dir.id() == Some(dir)) {
             future.assigned.store(true, Ordering::Release);
         }
@@ -276,9 +276,9 @@ mod tests {
         assert!(pending.add(id(0), a) && pending.add(id(1), a));
         assert!(!pending.add(id(0), a));
         // The metadata already has the directory of partition 0.
-        let known = pending.fill_request(|partition| Some(if partition == id(0) { a } else { b }));
+        let already_assigned = pending.fill_request(|partition| Some(if partition == id(0) { a } else { b }));
         assert_eq!(
-            (known, &pending.sent),
+            (already_assigned, &pending.sent),
             (ReplicaDirs::from([(id(0), a)]), &ReplicaDirs::from([(id(1), a)]))
         );
         assert!(!pending.add(id(1), a));

@@ -72,7 +72,7 @@ pub struct DirStatus {
 impl DirStatus {
     /// Reads only memory, so a hung disk does not delay it.
     pub(crate) fn of(dir: &Dir) -> Self {
-        let counts = &dir.counts;
+        let counts = &dir.scrub_metrics;
         Self {
             path: dir.path().to_path_buf(),
             space: dir.space().measured(),
@@ -90,11 +90,11 @@ impl DirStatus {
     }
 }
 
-/// Describes the online log directories, in the order of `log.dirs`. `wanted` selects the partitions.
+/// Describes the online log directories, in the order of `log.dirs`. `is_selected` selects the partitions.
 pub(crate) fn describe(
     dirs: &Dirs,
     registry: &ReplicaRegistry,
-    wanted: impl Fn(&TopicPartition) -> bool,
+    is_selected: impl Fn(&TopicPartition) -> bool,
 ) -> Vec<DescribedDir> {
     let config = registry.config();
     let has_cordons = registry.image().feature_level(feature::METADATA_VERSION) >= directory::CORDON_LEVEL;
@@ -113,19 +113,19 @@ pub(crate) fn describe(
         });
     }
     registry.each(|replica| {
-        if !wanted(&replica.name) || replica.location().dir.hangs() {
+        if !is_selected(&replica.name) || replica.location().dir.hangs() {
             return;
         }
         let view = replica.view();
-        let place = replica.location();
+        let location = replica.location();
         let mut add = |dir: usize, size, lag: i64, is_future| {
             if let Some(at) = positions[dir] {
                 let name = replica.name.clone();
                 described[at].logs.push(DescribedLog { name, size, lag: lag.max(0), is_future });
             }
         };
-        add(place.dir.number, place.reader.size(), view.high_watermark - view.log_end, false);
-        if let Some(future) = replica.with_unless(DiskState::Stalled, |owned| owned.future.clone()).flatten()
+        add(location.dir.number, location.reader.size(), view.high_watermark - view.log_end, false);
+        if let Some(future) = replica.with_unless(DiskState::Stalled, |state| state.future.clone()).flatten()
         {
             add(future.dir.number, future.reader.size(), view.log_end - future.reader.log_end(), true);
         }

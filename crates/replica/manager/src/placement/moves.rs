@@ -68,10 +68,10 @@ impl ReplicaMover {
 
     /// Starts to copy a replica's log to `future`. The replica has no other future log.
     pub(crate) fn begin(self: &Arc<Self>, replica: &Arc<Replica>, future: Arc<FutureLog>) {
-        replica.with(|owned| {
-            owned.future = Some(future);
-            if let Some(ends) = &owned.cleaning {
-                ends.store(true, Ordering::Relaxed);
+        replica.with(|state| {
+            state.future = Some(future);
+            if let Some(abort_compaction) = &state.cleaning {
+                abort_compaction.store(true, Ordering::Relaxed);
             }
         });
         self.replicas.lock().push(Arc::clone(replica));
@@ -85,7 +85,7 @@ impl ReplicaMover {
 
     /// Cancels the move of a replica. `delete` also deletes the future log.
     pub(crate) fn cancel(&self, replica: &Arc<Replica>, delete: bool) {
-        let Some(future) = replica.with(|owned| owned.future.take()) else { return };
+        let Some(future) = replica.with(|state| state.future.take()) else { return };
         self.remove_finished();
         if let Some(log) = future.take()
             && delete
@@ -106,7 +106,7 @@ impl ReplicaMover {
 
     /// Forgets the replicas that no longer move.
     fn remove_finished(&self) {
-        self.replicas.lock().retain(|replica| replica.with(|owned| owned.future.is_some()));
+        self.replicas.lock().retain(|replica| replica.with(|state| state.future.is_some()));
     }
 
     /// Copies one chunk of each moving log in turn, and pauses after each to keep the rate limit.
@@ -140,10 +140,10 @@ impl ReplicaMover {
         if replica.disk_state() != DiskState::Healthy {
             return Step::Waiting;
         }
-        let (future, cleaning) = replica.with(|owned| (owned.future.clone(), owned.cleaning.is_some()));
+        let (future, cleaning) = replica.with(|state| (state.future.clone(), state.cleaning.is_some()));
         let Some(future) = future else { return Step::Finished };
-        let place = Arc::clone(&replica.location());
-        if future.dir.is_offline() || place.dir.is_offline() {
+        let location = Arc::clone(&replica.location());
+        if future.dir.is_offline() || location.dir.is_offline() {
             tracing::info!("{}: the move is cancelled, because a log dir is offline", replica.name);
             // `false` leaves the future log on disk.
             self.cancel(replica, false);
@@ -162,7 +162,7 @@ impl ReplicaMover {
             // could keep records that the compaction removes.
             return Step::Waiting;
         }
-        match future.copy(&place.reader, chunk) {
+        match future.copy(&location.reader, chunk) {
             // A full chunk means that there may be more to copy. After a shorter one, try to complete the
             // move.
             Ok(bytes) if bytes >= chunk => return Step::Copied(bytes),
@@ -201,21 +201,21 @@ fn replace(replica: &Replica, future: &Arc<FutureLog>) -> bool {
     if future.dir.ok_or_fail(future.reader.sync_up_to(future.reader.log_end())).is_none() {
         return false;
     }
-    replica.with(|owned| {
-        let is_current = owned.future.as_ref().is_some_and(|current| Arc::ptr_eq(current, future));
-        let (true, Some(old)) = (is_current, &owned.log) else { return true };
+    replica.with(|state| {
+        let is_current = state.future.as_ref().is_some_and(|current| Arc::ptr_eq(current, future));
+        let (true, Some(old)) = (is_current, &state.log) else { return true };
         let from = Arc::clone(&replica.location().dir);
         if from.hangs() || replica.is_ineligible() {
             return false;
         }
-        let Some((log, aside)) = future.replace(old, &from, &owned.partition) else { return false };
-        let old = owned.log.replace(log);
-        owned.future = None;
+        let Some((log, old_log_path)) = future.replace(old, &from, &state.partition) else { return false };
+        let old = state.log.replace(log);
+        state.future = None;
         replica
             .set_location(LogLocation { dir: Arc::clone(&future.dir), reader: Arc::clone(&future.reader) });
-        future.dir.unstored.retry_unless(!owned.partition.awaits_store());
-        if let (Some(old), Some(aside)) = (old, aside) {
-            from.fail_on_error(from.storage.remove_replaced(old, aside));
+        future.dir.store_retry.retry_unless(!state.partition.awaits_store());
+        if let (Some(old), Some(old_log_path)) = (old, old_log_path) {
+            from.fail_on_error(from.storage.remove_replaced(old, old_log_path));
         }
         let from = from.path().display();
         let to = future.dir.path().display();

@@ -30,23 +30,23 @@ impl ProducerMemory {
     }
 
     /// Returns a handle that tracks the memory of one table, initially 0.
-    pub(crate) fn holding(&self) -> StateReservation {
-        self.shared.holding(StateKind::Producers)
+    pub(crate) fn new_reservation(&self) -> StateReservation {
+        self.shared.new_reservation(StateKind::Producers)
     }
 
     /// Updates the memory usage of a table after a change, and shrinks the table if necessary. This cannot
     /// wait for the periodic expiry, because a log with many past producers fills the pool within seconds.
-    pub(crate) fn count(&self, producers: &mut ProducerTable, holding: &mut StateReservation) {
-        holding.set(producers.memory());
+    pub(crate) fn count(&self, producers: &mut ProducerTable, reservation: &mut StateReservation) {
+        reservation.set(producers.memory());
         if producers.has_grown() {
-            self.shrink(producers, holding);
+            self.shrink(producers, reservation);
         }
     }
 
     /// Expires the oldest producers of a table for as long as memory is low.
-    pub(crate) fn shrink(&self, producers: &mut ProducerTable, holding: &mut StateReservation) {
-        while holding.must_shrink() && producers.expire_oldest(self.clock.earliest(), self.retry_ms) {
-            holding.set(producers.memory());
+    pub(crate) fn shrink(&self, producers: &mut ProducerTable, reservation: &mut StateReservation) {
+        while reservation.must_shrink() && producers.expire_oldest(self.clock.earliest(), self.retry_ms) {
+            reservation.set(producers.memory());
         }
     }
 }

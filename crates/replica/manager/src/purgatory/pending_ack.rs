@@ -70,7 +70,7 @@ impl AckState {
 
 /// A pending acknowledgement, which becomes ready when the append may be acknowledged or has failed.
 #[derive(Debug)]
-#[must_use = "acks=all may be answered only when its ticket is ready"]
+#[must_use = "acks=all may be answered only when its pending acknowledgement is ready"]
 pub struct PendingAck(pub(crate) Option<Arc<AckState>>);
 
 impl PendingAck {

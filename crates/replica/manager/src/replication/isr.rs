@@ -97,15 +97,15 @@ impl AlterPartitionManager {
     /// Removes and returns the proposals that are ready to be sent.
     pub(crate) fn take(&self) -> Vec<(TopicPartitionId, IsrProposal)> {
         let waiting = std::mem::take(&mut *self.proposals.lock());
-        waiting.into_iter().filter_map(|id| Some((id, self.sendable(id)?))).collect()
+        waiting.into_iter().filter_map(|id| Some((id, self.prepare_proposal(id)?))).collect()
     }
 
     /// Returns a leader's proposal. If the log must be synced first, starts the sync and postpones the
     /// proposal.
-    fn sendable(&self, id: TopicPartitionId) -> Option<IsrProposal> {
-        let replica = self.unlocked(id)?;
+    fn prepare_proposal(&self, id: TopicPartitionId) -> Option<IsrProposal> {
+        let replica = self.replica_or_postpone(id)?;
         let (proposal, awaited) = replica
-            .with(|owned| Some((owned.partition.pending_isr()?.clone(), owned.partition.awaited_sync())))?;
+            .with(|state| Some((state.partition.pending_isr()?.clone(), state.partition.awaited_sync())))?;
         if awaited.is_none_or(|end| end <= replica.location().reader.recovery_point()) {
             return Some(proposal);
         }
@@ -125,7 +125,7 @@ impl AlterPartitionManager {
 
     /// Returns a replica, unless a stalled disk keeps it locked. In that case, its proposal is postponed so
     /// that it does not delay the others.
-    fn unlocked(&self, id: TopicPartitionId) -> Option<Arc<Replica>> {
+    fn replica_or_postpone(&self, id: TopicPartitionId) -> Option<Arc<Replica>> {
         let replica = self.registry.by_id(id)?;
         if replica.with_unless(DiskState::Stalled, |_| ()).is_none() {
             self.proposals.lock().insert(id);
@@ -136,11 +136,11 @@ impl AlterPartitionManager {
 
     /// Passes the controller's responses to the leaders. Logs one line for all changes, and one for all
     /// rejections.
-    pub(crate) fn answered(&self, answers: Vec<(TopicPartitionId, IsrProposal, IsrResponse)>) {
+    pub(crate) fn apply_responses(&self, responses: Vec<(TopicPartitionId, IsrProposal, IsrResponse)>) {
         let mut changed = FirstFew::default();
         let mut refused = FirstFew::default();
-        for (id, proposal, answer) in answers {
-            let Some(replica) = self.unlocked(id) else { continue };
+        for (id, proposal, answer) in responses {
+            let Some(replica) = self.replica_or_postpone(id) else { continue };
             match &answer {
                 // The ISR is unchanged: the leader has only reported a sync or the end of its recovery. This
                 // is not logged, because it can happen for all partitions.
@@ -171,11 +171,11 @@ impl AlterPartitionManager {
             tracing::debug!("AlterPartition failed: {}", ErrorCode(response.error_code));
         }
         let mut pause = false;
-        let mut answers = Vec::new();
-        for (id, asked, outcome) in requests::isr_outcomes(proposals, &response) {
+        let mut responses = Vec::new();
+        for (id, proposal, outcome) in requests::isr_outcomes(proposals, &response) {
             pause |= outcome.needs_pause();
             match outcome {
-                IsrOutcome::Answered(answer) => answers.push((id, asked, answer)),
+                IsrOutcome::Answered(answer) => responses.push((id, proposal, answer)),
                 IsrOutcome::Retry => {
                     self.proposals.lock().insert(id);
                 }
@@ -184,7 +184,7 @@ impl AlterPartitionManager {
                 }
             }
         }
-        self.answered(answers);
+        self.apply_responses(responses);
         pause
     }
 }
@@ -192,12 +192,12 @@ impl AlterPartitionManager {
 /// Sends proposals until stopped. Holds no strong reference while it waits, because that would keep the log
 /// directories locked.
 async fn run(
-    in_sync: Weak<AlterPartitionManager>,
+    manager: Weak<AlterPartitionManager>,
     signal: Arc<Notify>,
     controller: Arc<dyn ControllerClient>,
 ) {
     loop {
-        let Some(strong) = in_sync.upgrade() else { return };
+        let Some(strong) = manager.upgrade() else { return };
         let node = strong.registry.node;
         let broker_epoch = strong.registry.broker_epoch();
         let proposals: Proposals =
@@ -210,7 +210,7 @@ async fn run(
         };
         let response =
             controller.alter_partition(requests::alter_partition(node, broker_epoch, &proposals)).await;
-        let Some(strong) = in_sync.upgrade() else { return };
+        let Some(strong) = manager.upgrade() else { return };
         let pause = strong.finish(proposals, response);
         drop(strong);
         if pause {

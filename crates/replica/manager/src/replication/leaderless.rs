@@ -61,7 +61,7 @@ impl LeaderlessPartitions {
     }
 
     /// Waits until there is a new report.
-    pub(crate) async fn added(&self) {
+    pub(crate) async fn wait_for_report(&self) {
         self.added.notified().await;
     }
 
@@ -72,7 +72,7 @@ impl LeaderlessPartitions {
             let replica = self.registry.by_id(*id).filter(|replica| replica.is_in_service());
             let Some(replica) = replica else { return false };
             // The heartbeat must not wait for a disk, so a later heartbeat carries this report.
-            let report = replica.peek_unless(DiskState::Stalled, |owned| owned.partition.report());
+            let report = replica.peek_unless(DiskState::Stalled, |state| state.partition.report());
             let Some(report) = report else { return true };
             report.map(|report| reports.push((*id, report))).is_some()
         });

@@ -398,7 +398,7 @@ async fn acks_all_waits_for_in_sync_followers() {
     assert_eq!(proposals[0].1.isr, [1]);
     let answer =
         ottla_replica_manager::IsrResponse::Decided { leader_epoch: 0, partition_epoch: 1, isr: vec![1] };
-    manager.isr_answered(proposals[0].0, proposals[0].1.clone(), answer);
+    manager.on_isr_response(proposals[0].0, proposals[0].1.clone(), answer);
     // The controller may have decided on the basis of other settings, so the new ISR takes effect only once
     // an image has it.
     assert_eq!(waiting.pending_ack.ready(), None);

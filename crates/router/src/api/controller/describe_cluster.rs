@@ -60,7 +60,7 @@ impl Handler for DescribeCluster {
                 DescribeClusterResponse::default().with_error_code(ErrorCode::UNSUPPORTED_VERSION.0);
             return Reply::Now(refused.with_error_message(Some(wire(why))));
         }
-        let shown: Vec<_> = image
+        let controllers: Vec<_> = image
             .controllers
             .values()
             .filter_map(|controller| {
@@ -75,15 +75,20 @@ impl Handler for DescribeCluster {
             })
             .collect();
         let active = self.quorum.status().borrow().leader.unwrap_or(NO_LEADER);
-        let active = if shown.iter().any(|node| node.broker_id.0 == active) { active } else { NO_LEADER };
-        let asked = request.include_cluster_authorized_operations;
+        let active =
+            if controllers.iter().any(|node| node.broker_id.0 == active) { active } else { NO_LEADER };
+        let with_operations = request.include_cluster_authorized_operations;
         Reply::Now(
             DescribeClusterResponse::default()
                 .with_cluster_id(self.cluster_id.clone())
                 .with_controller_id(BrokerId(active))
-                .with_brokers(shown)
+                .with_brokers(controllers)
                 .with_endpoint_type(describe_cluster::CONTROLLERS)
-                .with_cluster_authorized_operations(if asked { ctx.cluster_operations() } else { OMITTED }),
+                .with_cluster_authorized_operations(if with_operations {
+                    ctx.cluster_operations()
+                } else {
+                    OMITTED
+                }),
         )
     }
 }

@@ -43,7 +43,7 @@ const MAX_BYTES: usize = 8 << 20;
 
 /// Serves the metadata log.
 pub(crate) struct Fetch {
-    served: Arc<MetadataFetchContext>,
+    context: Arc<MetadataFetchContext>,
 }
 
 struct MetadataFetchContext {
@@ -87,7 +87,7 @@ impl Fetch {
     ) -> Self {
         let leader = QuorumLeader { quorum, image };
         Self {
-            served: Arc::new(MetadataFetchContext {
+            context: Arc::new(MetadataFetchContext {
                 leader,
                 log,
                 cluster_id,
@@ -109,22 +109,22 @@ impl Handler for Fetch {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        let served = &self.served;
-        if request.cluster_id.as_ref().is_some_and(|id| id.as_str() != &*served.cluster_id) {
+        let context = &self.context;
+        if request.cluster_id.as_ref().is_some_and(|id| id.as_str() != &*context.cluster_id) {
             let theirs = request.cluster_id.as_deref().unwrap_or_default();
             warn_once!(
-                served.warnings,
+                context.warnings,
                 "A node at {} was refused: its cluster id is {theirs}, that of this node is {}",
                 ctx.peer.ip(),
-                served.cluster_id
+                context.cluster_id
             );
             return Reply::Now(FetchReply::refused(ErrorCode::INCONSISTENT_CLUSTER_ID));
         }
         let Some(partition) = metadata_partition(&request) else {
             return Reply::Now(FetchReply::refused(ErrorCode::INVALID_REQUEST));
         };
-        served.leader.quorum.observer_asked(replica_of(&request), ctx.now);
-        let wanted = ObserverFetch {
+        context.leader.quorum.record_observer_request(replica_of(&request), ctx.now);
+        let fetch = ObserverFetch {
             from: partition.fetch_offset,
             last_epoch: partition.last_fetched_epoch,
             leader_epoch: partition.current_leader_epoch,
@@ -133,21 +133,21 @@ impl Handler for Fetch {
             listener: Arc::clone(&ctx.listener),
             names_endpoints: names_endpoints(ctx.api_version),
         };
-        let invalid = wanted.from < 0 || wanted.last_epoch < 0 || wanted.last_epoch > wanted.leader_epoch;
+        let invalid = fetch.from < 0 || fetch.last_epoch < 0 || fetch.last_epoch > fetch.leader_epoch;
         if invalid || request.max_wait_ms < 0 {
-            return Reply::Now(served.refused(&wanted, ErrorCode::INVALID_REQUEST));
+            return Reply::Now(context.refused(&fetch, ErrorCode::INVALID_REQUEST));
         }
         // Subscribe before reading the log, so that any later append ends the wait.
-        let mut status = served.leader.quorum.status();
-        let (reply, is_final) = served.read(&wanted, &mut status);
+        let mut status = context.leader.quorum.status();
+        let (reply, is_final) = context.read(&fetch, &mut status);
         self.record_observer_progress(&request, partition, &reply);
         if is_final || request.max_wait_ms == 0 {
             return Reply::Now(reply);
         }
         drop(reply);
-        let served = Arc::clone(served);
+        let context = Arc::clone(context);
         let deadline = Instant::now() + millis(request.max_wait_ms);
-        Reply::later(async move { served.wait(wanted, status, deadline).await })
+        Reply::later(async move { context.wait(fetch, status, deadline).await })
     }
 }
 
@@ -164,8 +164,8 @@ impl Fetch {
             && reply.topics.iter().flat_map(|topic| &topic.partitions).all(PartitionReply::is_position_valid)
         {
             let directory = partition.replica_directory_id;
-            let now = self.served.clock.wall();
-            self.served.leader.quorum.observer_fetched(replica, directory, partition.fetch_offset, now);
+            let now = self.context.clock.wall();
+            self.context.leader.quorum.record_observer_fetch(replica, directory, partition.fetch_offset, now);
         }
     }
 }
@@ -180,28 +180,27 @@ impl MetadataFetchContext {
     /// without waiting.
     fn read(
         &self,
-        wanted: &ObserverFetch,
+        fetch: &ObserverFetch,
         status: &mut watch::Receiver<ottla_raft::Status>,
     ) -> (FetchReply, bool) {
         // Release this borrow of the status before building the response, which borrows it again. A writer
         // that arrived between two nested borrows would cause a deadlock.
-        let led = check_leader(&status.borrow_and_update(), wanted.leader_epoch);
-        if let Err(code) = led {
-            return (self.refused(wanted, code), true);
+        let leader_check = check_leader(&status.borrow_and_update(), fetch.leader_epoch);
+        if let Err(code) = leader_check {
+            return (self.refused(fetch, code), true);
         }
         let start = self.log.start();
         let end = self.log.end();
-        let place = validate_fetch_position(&*self.log, wanted.from, wanted.last_epoch);
+        let validation = validate_fetch_position(&*self.log, fetch.from, fetch.last_epoch);
         let mut partition = PartitionReply {
             high_watermark: end,
             log_start: start,
             ..PartitionReply::empty(0, ErrorCode::NONE)
         };
-        match place {
+        match validation {
             FetchValidation::Diverging(end) => partition.diverging = Some(end),
             FetchValidation::Snapshot(id) => partition.snapshot = Some((id.end_offset, id.epoch)),
-            FetchValidation::Valid if wanted.from < end => match self.log.read(wanted.from, wanted.max_bytes)
-            {
+            FetchValidation::Valid if fetch.from < end => match self.log.read(fetch.from, fetch.max_bytes) {
                 Ok(records) => partition.records = records,
                 // Send a snapshot that covers the unreadable offset, or request one for the next fetch.
                 Err(e) => {
@@ -209,49 +208,49 @@ impl MetadataFetchContext {
                         self.warnings,
                         "The metadata log cannot be read, so brokers get a snapshot: {e}"
                     );
-                    let Some(id) = self.log.latest_snapshot().filter(|id| id.end_offset > wanted.from) else {
+                    let Some(id) = self.log.latest_snapshot().filter(|id| id.end_offset > fetch.from) else {
                         self.leader.quorum.request_snapshot();
-                        return (self.refused(wanted, ErrorCode::UNKNOWN_SERVER_ERROR), true);
+                        return (self.refused(fetch, ErrorCode::UNKNOWN_SERVER_ERROR), true);
                     };
                     partition.snapshot = Some((id.end_offset, id.epoch));
                 }
             },
             FetchValidation::Valid => {}
         }
-        let news = place != FetchValidation::Valid || wanted.known_high_watermark < end;
-        let is_final = news || partition.snapshot.is_some() || !partition.records.is_empty();
-        (self.reply(wanted, partition), is_final)
+        let has_update = validation != FetchValidation::Valid || fetch.known_high_watermark < end;
+        let is_final = has_update || partition.snapshot.is_some() || !partition.records.is_empty();
+        (self.reply(fetch, partition), is_final)
     }
 
     /// Reads again after each change of the quorum's status, until there is something to send or the deadline
     /// has passed. Fails if this controller is no longer active.
     async fn wait(
         &self,
-        wanted: ObserverFetch,
+        fetch: ObserverFetch,
         mut status: watch::Receiver<ottla_raft::Status>,
         deadline: Instant,
     ) -> FetchReply {
         loop {
             let changed = tokio::time::timeout_at(deadline, status.changed()).await;
-            let lost = !matches!(changed, Err(_) | Ok(Ok(())));
+            let is_quorum_closed = !matches!(changed, Err(_) | Ok(Ok(())));
             let is_active = status.borrow().is_active;
-            if lost || !is_active {
-                return self.refused(&wanted, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            if is_quorum_closed || !is_active {
+                return self.refused(&fetch, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
-            let (reply, is_final) = self.read(&wanted, &mut status);
+            let (reply, is_final) = self.read(&fetch, &mut status);
             if is_final || changed.is_err() {
                 return reply;
             }
         }
     }
 
-    fn refused(&self, wanted: &ObserverFetch, code: ErrorCode) -> FetchReply {
+    fn refused(&self, fetch: &ObserverFetch, code: ErrorCode) -> FetchReply {
         let refused = PartitionReply::empty(0, code);
-        self.reply(wanted, PartitionReply { log_start: self.log.start(), ..refused })
+        self.reply(fetch, PartitionReply { log_start: self.log.start(), ..refused })
     }
 
-    fn reply(&self, wanted: &ObserverFetch, mut partition: PartitionReply) -> FetchReply {
-        let (leader, epoch) = self.leader.now();
+    fn reply(&self, fetch: &ObserverFetch, mut partition: PartitionReply) -> FetchReply {
+        let (leader, epoch) = self.leader.current();
         partition.current_leader = Some((leader, epoch));
         partition.aborted = Some(Vec::new());
         let topic = TopicReply {
@@ -260,8 +259,8 @@ impl MetadataFetchContext {
             partitions: vec![partition],
         };
         let mut reply = FetchReply { topics: vec![topic], ..FetchReply::default() };
-        if wanted.names_endpoints {
-            reply.endpoints.extend(self.leader.endpoint(leader, &wanted.listener));
+        if fetch.names_endpoints {
+            reply.endpoints.extend(self.leader.endpoint(leader, &fetch.listener));
         }
         reply
     }
@@ -307,15 +306,15 @@ fn validate_fetch_position(log: &dyn MetadataLogView, offset: Offset, epoch: Lea
         }
     }
     let epochs = LeaderEpochs::new(log.epochs());
-    let ends = match epochs.end_of(epoch, end) {
+    let epoch_end = match epochs.end_of(epoch, end) {
         // The observer's epoch is newer than any in this log, so it must truncate to this log's end.
         EpochEnd::UNKNOWN => {
             EpochEnd { epoch: epochs.latest().map_or(0, |(latest, _)| latest), end_offset: end }
         }
-        ends => ends,
+        epoch_end => epoch_end,
     };
-    if ends.epoch != epoch || ends.end_offset < offset {
-        FetchValidation::Diverging(ends)
+    if epoch_end.epoch != epoch || epoch_end.end_offset < offset {
+        FetchValidation::Diverging(epoch_end)
     } else {
         FetchValidation::Valid
     }

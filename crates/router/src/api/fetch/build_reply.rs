@@ -6,7 +6,7 @@ use ottla_types::{ErrorCode, NO_LEADER};
 
 use super::{
     FetchContext, FetchParams,
-    read::{PartitionRead, bytes},
+    read::{PartitionRead, record_bytes},
     reply::{FetchReply, PartitionReply},
 };
 use crate::{
@@ -24,41 +24,44 @@ const PARTITION_BYTES: usize = 60;
 const MAX_ABSENT: usize = 4096;
 
 impl FetchContext {
-    /// Builds the response from `found`, which has one result for each partition of `wanted`. An incremental
-    /// response includes only the partitions that the session selects, and a full one may create a session.
+    /// Builds the response from `read`, which has one result for each partition of `requested`. An
+    /// incremental response includes only the partitions that the session selects, and a full one may create
+    /// a session.
     pub(super) fn reply(
         &self,
-        wanted: Vec<PartitionRequest>,
-        found: Vec<PartitionRead>,
-        terms: &FetchParams,
+        requested: Vec<PartitionRequest>,
+        read: Vec<PartitionRead>,
+        params: &FetchParams,
     ) -> FetchReply {
-        let charge = terms.charge.as_ref();
+        let charge = params.charge.as_ref();
         let (throttle_time_ms, is_refused) =
-            charge.map_or((0, false), |charge| charge.add_fetch(response_bytes(&found, terms)));
+            charge.map_or((0, false), |charge| charge.add_fetch(response_bytes(&read, params)));
         if is_refused {
-            return FetchReply { throttle_time_ms, ..self.throttled(terms) };
+            return FetchReply { throttle_time_ms, ..self.throttled(params) };
         }
-        for one in &found {
+        for one in &read {
             if let Some(replica) = &one.replica {
-                replica.count_sent(terms.reader, bytes(one));
-                if matches!(terms.reader, FetchIsolation::Follower(_)) {
-                    self.replicas.sent_to_follower(replica, bytes(one));
+                replica.count_sent(params.reader, record_bytes(one));
+                if matches!(params.reader, FetchIsolation::Follower(_)) {
+                    self.replicas.sent_to_follower(replica, record_bytes(one));
                 }
             }
         }
-        let chosen = match &terms.mode {
+        let is_included = match &params.mode {
             Mode::Incremental(session) => {
-                let news =
-                    wanted.iter().zip(&found).map(|(wanted, found)| (&wanted.key, session_update(found)));
-                match session.select(news) {
-                    Ok(chosen) => Some(chosen),
+                let updates = requested
+                    .iter()
+                    .zip(&read)
+                    .map(|(requested, read)| (&requested.key, session_update(read)));
+                match session.select(updates) {
+                    Ok(is_included) => Some(is_included),
                     Err(code) => return FetchReply::refused(code),
                 }
             }
             Mode::Full | Mode::Sessionless => None,
         };
-        let has_many_absent = found.iter().filter(|one| one.replica.is_none()).nth(MAX_ABSENT).is_some();
-        let session_id = match &terms.mode {
+        let has_many_absent = read.iter().filter(|one| one.replica.is_none()).nth(MAX_ABSENT).is_some();
+        let session_id = match &params.mode {
             Mode::Sessionless => 0,
             Mode::Full if has_many_absent => 0,
             Mode::Incremental(session) => {
@@ -69,14 +72,14 @@ impl FetchContext {
             }
             Mode::Full => {
                 let image = self.replicas.image();
-                let results = found.iter().map(session_update);
-                self.sessions.create(&terms.session, &wanted, results, &image)
+                let results = read.iter().map(session_update);
+                self.sessions.create(&params.session, &requested, results, &image)
             }
         };
         let mut reply = FetchReply { throttle_time_ms, ..FetchReply::empty(session_id) };
-        for (at, (wanted, found)) in wanted.into_iter().zip(found).enumerate() {
-            if chosen.as_ref().is_none_or(|chosen| chosen[at]) {
-                self.add(&mut reply, wanted.key, found, terms);
+        for (at, (requested, read)) in requested.into_iter().zip(read).enumerate() {
+            if is_included.as_ref().is_none_or(|is_included| is_included[at]) {
+                self.add(&mut reply, requested.key, read, params);
             }
         }
         reply
@@ -84,8 +87,8 @@ impl FetchContext {
 
     /// Returns the empty response for a consumer that exceeds its quota and will retry after the throttle
     /// time. As in Kafka, an existing session continues, but no new one is created.
-    pub(super) fn throttled(&self, terms: &FetchParams) -> FetchReply {
-        match &terms.mode {
+    pub(super) fn throttled(&self, params: &FetchParams) -> FetchReply {
+        match &params.mode {
             Mode::Incremental(session) => match session.check() {
                 Ok(()) => FetchReply::empty(session.id()),
                 Err(code) => FetchReply::refused(code),
@@ -99,26 +102,26 @@ impl FetchContext {
         &self,
         reply: &mut FetchReply,
         key: PartitionKey,
-        found: PartitionRead,
-        terms: &FetchParams,
+        read: PartitionRead,
+        params: &FetchParams,
     ) {
-        let mut partition = PartitionReply::of(key.partition, found.fetched);
-        if terms.has_waited && !partition.error.is_ok() {
+        let mut partition = PartitionReply::of(key.partition, read.fetched);
+        if params.has_waited && !partition.error.is_ok() {
             partition.aborted = None; // as in Kafka, even if the partition is now unknown
         }
-        partition.preferred_replica = found.preferred.unwrap_or(NO_LEADER);
+        partition.preferred_replica = read.preferred.unwrap_or(NO_LEADER);
         let elsewhere =
             matches!(partition.error, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH);
-        if elsewhere && terms.names_leaders {
+        if elsewhere && params.names_leaders {
             let image = self.replicas.image();
-            let topic = terms.topic(&key).find(&image).ok();
+            let topic = params.topic(&key).find(&image).ok();
             if let Some((leader, endpoint)) =
-                topic.and_then(|topic| leader_hint(&image, topic, key.partition, &terms.listener))
+                topic.and_then(|topic| leader_hint(&image, topic, key.partition, &params.listener))
             {
                 partition.current_leader = Some(leader);
                 // As in Kafka, followers get no addresses, because they have them from the metadata log.
                 if let Some(endpoint) = endpoint
-                    && !matches!(terms.reader, FetchIsolation::Follower(_))
+                    && !matches!(params.reader, FetchIsolation::Follower(_))
                     && !reply.endpoints.iter().any(|held| held.node == endpoint.node)
                 {
                     reply.endpoints.push(endpoint);
@@ -130,16 +133,16 @@ impl FetchContext {
 }
 
 /// Returns the approximate size of the response, for the consumer's quota.
-fn response_bytes(found: &[PartitionRead], terms: &FetchParams) -> usize {
+fn response_bytes(read: &[PartitionRead], params: &FetchParams) -> usize {
     // Incremental responses have few partitions without records.
-    let is_sent = |found: &&PartitionRead| bytes(found) > 0 || terms.mode.session().is_none();
-    HEAD_BYTES + found.iter().filter(is_sent).map(|found| PARTITION_BYTES + bytes(found)).sum::<usize>()
+    let is_sent = |read: &&PartitionRead| record_bytes(read) > 0 || params.mode.session().is_none();
+    HEAD_BYTES + read.iter().filter(is_sent).map(|read| PARTITION_BYTES + record_bytes(read)).sum::<usize>()
 }
 
 /// Returns what the session needs to know about a read, to decide whether to send the partition and whether
 /// to read it again.
-fn session_update(found: &PartitionRead) -> ReadSummary {
-    match &found.fetched {
+fn session_update(read: &PartitionRead) -> ReadSummary {
+    match &read.fetched {
         Err(_) => {
             let high_watermark = -1;
             let log_start = -1;
@@ -149,9 +152,9 @@ fn session_update(found: &PartitionRead) -> ReadSummary {
             bytes: fetched.bytes,
             high_watermark: fetched.view.high_watermark,
             log_start: fetched.view.log_start,
-            must_send: fetched.is_final() || found.preferred.is_some(),
+            must_send: fetched.is_final() || read.preferred.is_some(),
             error: fetched.error != ErrorCode::NONE,
-            settled: found.settled,
+            settled: read.settled,
         },
     }
 }

@@ -45,123 +45,129 @@ impl FetchContext {
     /// progress.
     pub(super) fn read(
         &self,
-        wanted: &[PartitionRequest],
+        requested: &[PartitionRequest],
         allowed: Option<&[Result<(), ErrorCode>]>,
-        terms: &FetchParams,
+        params: &FetchParams,
         watched: Option<&ChangeWatch>,
     ) -> Vec<PartitionRead> {
-        let mut left = terms.max_bytes;
-        let mut any = false;
+        let mut remaining_bytes = params.max_bytes;
+        let mut has_records = false;
 
         let mut topic: Option<(TopicId, TopicKey, Option<Arc<HostedTopic>>)> = None;
-        let mut found = Vec::with_capacity(wanted.len());
-        TimeSlice::begin().for_each(wanted.iter().enumerate(), |(at, one)| {
+        let mut reads = Vec::with_capacity(requested.len());
+        TimeSlice::begin().for_each(requested.iter().enumerate(), |(at, one)| {
             let key = &one.key;
             if let Some(Err(code)) = allowed.map(|allowed| allowed[at]) {
                 let code = if code == ErrorCode::UNKNOWN_TOPIC_ID {
-                    self.missing_partition_error(key, terms)
+                    self.missing_partition_error(key, params)
                 } else {
                     code
                 };
-                return found.push(PartitionRead::new(None, Err(code)));
+                return reads.push(PartitionRead::new(None, Err(code)));
             }
             // Partitions of one topic are usually adjacent, so they share one lookup.
             if !topic.as_ref().is_some_and(|(id, name, _)| *id == key.topic_id && *name == key.topic) {
-                let hosted = terms.topic(key).hosted(&self.replicas);
+                let hosted = params.topic(key).hosted(&self.replicas);
                 topic = Some((key.topic_id, key.topic.clone(), hosted));
             }
             let hosted = topic.as_ref().and_then(|(_, _, hosted)| hosted.as_ref());
             let one = match hosted.and_then(|hosted| hosted.partition(key.partition)) {
                 Some(replica) => {
                     if let Some(watched) = watched {
-                        replica.subscribe(&watched.changes, watched.slots[at], watched.mark);
+                        replica.subscribe(&watched.changes, watched.slots[at], watched.cursor);
                     }
-                    self.read_one(replica, one, terms, left, !any)
+                    self.read_one(replica, one, params, remaining_bytes, !has_records)
                 }
-                None => PartitionRead::new(None, Err(self.missing_partition_error(key, terms))),
+                None => PartitionRead::new(None, Err(self.missing_partition_error(key, params))),
             };
-            if !terms.has_waited
+            if !params.has_waited
                 && let Some(replica) = &one.replica
             {
                 replica.count_read(one.fetched.as_ref().map_or_else(|code| *code, |fetched| fetched.error));
             }
             if let Ok(fetched) = &one.fetched {
-                left = left.saturating_sub(fetched.bytes);
-                any |= fetched.bytes > 0;
+                remaining_bytes = remaining_bytes.saturating_sub(fetched.bytes);
+                has_records |= fetched.bytes > 0;
             }
-            found.push(one);
+            reads.push(one);
         });
-        found
+        reads
     }
 
-    /// Reads one partition, and reports a follower's progress to the leader. `left` is the number of bytes
-    /// left in the response. `first` is true if the response has no records yet, so that a batch may exceed
-    /// the limits.
+    /// Reads one partition, and reports a follower's progress to the leader. `remaining_bytes` is the number
+    /// of bytes left in the response. `is_first` is true if the response has no records yet, so that a batch
+    /// may exceed the limits.
     pub(super) fn read_one(
         &self,
         replica: &Arc<Replica>,
-        wanted: &PartitionRequest,
-        terms: &FetchParams,
-        left: usize,
-        first: bool,
+        requested: &PartitionRequest,
+        params: &FetchParams,
+        remaining_bytes: usize,
+        is_first: bool,
     ) -> PartitionRead {
         let held = Some(Arc::clone(replica));
-        if let FetchIsolation::Follower(broker) = terms.reader
-            && let Err(code) = check_follower(replica, broker, wanted, terms)
+        if let FetchIsolation::Follower(broker) = params.reader
+            && let Err(code) = check_follower(replica, broker, requested, params)
         {
             return PartitionRead::new(held, Err(code));
         }
-        let preference = self.preference(replica, wanted, terms);
+        let preference = self.preference(replica, requested, params);
         let preferred = preference.replica();
-        let is_throttled = match terms.reader {
+        let is_throttled = match params.reader {
             FetchIsolation::Follower(broker) => self.replicas.is_throttled(replica, broker),
             FetchIsolation::Uncommitted | FetchIsolation::Committed => false,
         };
-        let nothing = preferred.is_some() || is_throttled;
+        let omits_records = preferred.is_some() || is_throttled;
         let request = ReadRequest {
             position: FetchPosition {
-                from: wanted.fetch_offset,
-                current_leader_epoch: wanted.current_leader_epoch,
-                last_fetched_epoch: wanted.last_fetched_epoch,
-                leader_only: terms.leader_only || self.is_out_of_sync_read_replica(replica, wanted, terms),
+                from: requested.fetch_offset,
+                current_leader_epoch: requested.current_leader_epoch,
+                last_fetched_epoch: requested.last_fetched_epoch,
+                leader_only: params.leader_only
+                    || self.is_out_of_sync_read_replica(replica, requested, params),
             },
             // A consumer that should read elsewhere gets no records. Neither does a throttled follower
             // (KIP-73).
-            max_bytes: if nothing { 0 } else { usize::try_from(wanted.max_bytes).unwrap_or(0).min(left) },
-            at_least_one_batch: first && !nothing,
-            reader: terms.reader,
+            max_bytes: if omits_records {
+                0
+            } else {
+                usize::try_from(requested.max_bytes).unwrap_or(0).min(remaining_bytes)
+            },
+            at_least_one_batch: is_first && !omits_records,
+            reader: params.reader,
         };
         let mut fetched = replica.read(&request);
-        if terms.is_repair && first {
-            replica.serve_repair(wanted.fetch_offset, request.max_bytes, &mut fetched);
+        if params.is_repair && is_first {
+            replica.serve_repair(requested.fetch_offset, request.max_bytes, &mut fetched);
             fetched.names_local_start = true;
         }
-        if let FetchIsolation::Follower(broker) = terms.reader
-            && !terms.has_waited
+        if let FetchIsolation::Follower(broker) = params.reader
+            && !params.has_waited
             && !fetched.is_final()
         {
             let fetch = FollowerFetch {
                 broker,
-                broker_epoch: terms.broker_epoch,
-                offset: wanted.fetch_offset,
-                log_start: wanted.log_start,
+                broker_epoch: params.broker_epoch,
+                offset: requested.fetch_offset,
+                log_start: requested.log_start,
             };
             self.replicas.follower_fetched(replica, fetched.view.leader_epoch, fetch);
         }
         if fetched.is_final() {
             return PartitionRead::new(held, Ok(fetched));
         }
-        let bound = terms.reader.bound(&fetched.view);
+        let bound = params.reader.bound(&fetched.view);
         // A partition whose records exceeded the limits must be read again.
-        let settled = match terms.reader {
+        let settled = match params.reader {
             FetchIsolation::Follower(broker) => {
-                wanted.fetch_offset == bound && replica.is_follower_caught_up(broker)
+                requested.fetch_offset == bound && replica.is_follower_caught_up(broker)
             }
             FetchIsolation::Uncommitted | FetchIsolation::Committed => {
-                wanted.fetch_offset >= bound && preference == PreferredReplica::Here
+                requested.fetch_offset >= bound && preference == PreferredReplica::Here
             }
         };
-        let has_more = !nothing && !fetched.is_loading && fetched.end.max(wanted.fetch_offset) < bound;
+        let has_more =
+            !omits_records && !fetched.is_loading && fetched.end.max(requested.fetch_offset) < bound;
         PartitionRead { replica: held, fetched: Ok(fetched), preferred, settled, has_more }
     }
 
@@ -170,15 +176,15 @@ impl FetchContext {
     fn is_out_of_sync_read_replica(
         &self,
         replica: &Replica,
-        wanted: &PartitionRequest,
-        terms: &FetchParams,
+        requested: &PartitionRequest,
+        params: &FetchParams,
     ) -> bool {
-        if terms.rack.is_none() || replica.view().is_leader {
+        if params.rack.is_none() || replica.view().is_leader {
             return false;
         }
         let image = self.replicas.image();
-        let topic = terms.topic(&wanted.key).find(&image).ok();
-        let partition = topic.and_then(|topic| topic.partition(wanted.key.partition));
+        let topic = params.topic(&requested.key).find(&image).ok();
+        let partition = topic.and_then(|topic| topic.partition(requested.key.partition));
         partition.is_some_and(|partition| !partition.is_in_sync(self.replicas.node()))
     }
 
@@ -186,33 +192,33 @@ impl FetchContext {
     fn preference(
         &self,
         replica: &Replica,
-        wanted: &PartitionRequest,
-        terms: &FetchParams,
+        requested: &PartitionRequest,
+        params: &FetchParams,
     ) -> PreferredReplica {
-        let Some(rack) = &terms.rack else { return PreferredReplica::Here };
+        let Some(rack) = &params.rack else { return PreferredReplica::Here };
         if !replica.view().is_leader {
             return PreferredReplica::Here;
         }
         let image = self.replicas.image();
         let rack_of = |id| {
             let broker = image.broker(id).filter(|broker| !broker.fenced)?;
-            broker.listener(&terms.listener).and(broker.rack.as_deref())
+            broker.listener(&params.listener).and(broker.rack.as_deref())
         };
-        let in_sync = replica.in_sync_followers().into_iter().map(|remote| Follower {
-            id: remote.broker,
-            log: remote.log_start..=remote.log_end,
-            caught_up: remote.last_caught_up,
+        let in_sync = replica.in_sync_followers().into_iter().map(|follower| Follower {
+            id: follower.broker,
+            log: follower.log_start..=follower.log_end,
+            caught_up: follower.last_caught_up,
         });
-        preferred::choose(rack.as_str(), self.replicas.node(), in_sync, wanted.fetch_offset, rack_of)
+        preferred::choose(rack.as_str(), self.replicas.node(), in_sync, requested.fetch_offset, rack_of)
     }
 
     /// Returns the error for a partition that this broker does not have.
-    pub(super) fn missing_partition_error(&self, key: &PartitionKey, terms: &FetchParams) -> ErrorCode {
+    pub(super) fn missing_partition_error(&self, key: &PartitionKey, params: &FetchParams) -> ErrorCode {
         let image = self.replicas.image();
-        match terms.topic(key).find(&image) {
+        match params.topic(key).find(&image) {
             Ok(topic) => not_hosted_error(topic, key.partition),
-            Err(_) if terms.uses_ids && (!terms.has_waited || terms.mode.session().is_some()) => {
-                self.unknown_id(&image, key, &terms.mode)
+            Err(_) if params.uses_ids && (!params.has_waited || params.mode.session().is_some()) => {
+                self.unknown_id(&image, key, &params.mode)
             }
             // The topic existed when the request arrived, and was deleted during the wait. As in Kafka, the
             // error is then the one for an unknown name, not for an unknown id.
@@ -239,44 +245,44 @@ impl FetchContext {
 fn check_follower(
     replica: &Replica,
     broker: NodeId,
-    wanted: &PartitionRequest,
-    terms: &FetchParams,
+    requested: &PartitionRequest,
+    params: &FetchParams,
 ) -> Result<(), ErrorCode> {
     let view = replica.view();
-    view.check_epoch(wanted.current_leader_epoch)?;
+    view.check_epoch(requested.current_leader_epoch)?;
     if !view.is_leader {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     // A follower with a leader epoch may have a newer image than this broker, so it gets a retriable error.
-    replica.check_follower(broker, terms.broker_epoch, wanted.current_leader_epoch >= 0)
+    replica.check_follower(broker, params.broker_epoch, requested.current_leader_epoch >= 0)
 }
 
-pub(super) fn bytes(found: &PartitionRead) -> usize {
-    found.fetched.as_ref().map_or(0, |fetched| fetched.bytes)
+pub(super) fn record_bytes(read: &PartitionRead) -> usize {
+    read.fetched.as_ref().map_or(0, |fetched| fetched.bytes)
 }
 
 /// Schedules the throttling pauses for the backlog reads, and returns how long the response must be delayed.
-pub(super) fn schedule_pauses(found: &[PartitionRead]) -> Duration {
+pub(super) fn schedule_pauses(reads: &[PartitionRead]) -> Duration {
     let pause = |one: &PartitionRead| Some(one.replica.as_ref()?.pause_after(one.fetched.as_ref().ok()?));
-    found.iter().filter_map(pause).max().unwrap_or_default()
+    reads.iter().filter_map(pause).max().unwrap_or_default()
 }
 
 /// True if the partition's records are being downloaded from remote storage.
-pub(super) fn is_loading(found: &PartitionRead) -> bool {
-    found.fetched.as_ref().is_ok_and(|fetched| fetched.is_loading)
+pub(super) fn is_loading(read: &PartitionRead) -> bool {
+    read.fetched.as_ref().is_ok_and(|fetched| fetched.is_loading)
 }
 
 /// True if the request must not wait any longer.
-pub(super) fn can_complete(found: &[PartitionRead], terms: &FetchParams) -> bool {
+pub(super) fn can_complete(read: &[PartitionRead], params: &FetchParams) -> bool {
     // While a download runs, wait for at least one byte even if `min_bytes` is 0.
-    let min_bytes = terms.min_bytes.max(found.iter().any(is_loading).into());
-    let have: usize = found.iter().map(bytes).sum();
+    let min_bytes = params.min_bytes.max(read.iter().any(is_loading).into());
+    let available_bytes: usize = read.iter().map(record_bytes).sum();
     // A read stops where the remote records end, and waiting would not add the local ones.
     let is_remote = |fetched: &ReadResult| fetched.bytes > 0 && fetched.end <= fetched.view.local_start;
-    let ends_wait = |found: &PartitionRead| {
-        found.preferred.is_some()
-            || (found.has_more && have > 0)
-            || found.fetched.as_ref().map_or(true, |one| one.is_final() || is_remote(one))
+    let ends_wait = |read: &PartitionRead| {
+        read.preferred.is_some()
+            || (read.has_more && available_bytes > 0)
+            || read.fetched.as_ref().map_or(true, |one| one.is_final() || is_remote(one))
     };
-    have >= min_bytes || found.iter().any(ends_wait)
+    available_bytes >= min_bytes || read.iter().any(ends_wait)
 }

@@ -195,7 +195,7 @@ impl VersionFields {
 
 /// Encodes a response in one version.
 struct Encoder {
-    shape: VersionFields,
+    fields: VersionFields,
     gather: GatherEncoder,
 }
 
@@ -215,10 +215,10 @@ impl Throttled for FetchReply {
 impl IntoFrame for FetchReply {
     fn into_frame(self, _: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
         let partitions: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let shape = VersionFields::of(version);
+        let fields = VersionFields::of(version);
         let capacity = 64 + 64 * self.topics.len() + 80 * partitions;
         let mut encoder =
-            Encoder { shape, gather: GatherEncoder::new(correlation_id, shape.flexible, capacity) };
+            Encoder { fields, gather: GatherEncoder::new(correlation_id, fields.flexible, capacity) };
         encoder.response(self);
         encoder.gather.into_frame()
     }
@@ -227,13 +227,13 @@ impl IntoFrame for FetchReply {
 impl Encoder {
     fn response(&mut self, reply: FetchReply) {
         self.gather.out.put_i32(reply.throttle_time_ms);
-        if self.shape.sessions {
+        if self.fields.sessions {
             self.gather.out.put_i16(reply.error.0);
             self.gather.out.put_i32(reply.session_id);
         }
         self.gather.count(reply.topics.len());
         for topic in reply.topics {
-            if self.shape.topic_ids {
+            if self.fields.topic_ids {
                 self.gather.out.put_slice(topic.topic_id.0.as_bytes());
             } else {
                 self.gather.string(&topic.topic);
@@ -244,7 +244,7 @@ impl Encoder {
             }
             self.gather.no_tags();
         }
-        if self.shape.endpoints && !reply.endpoints.is_empty() {
+        if self.fields.endpoints && !reply.endpoints.is_empty() {
             self.endpoints(&reply.endpoints);
         } else {
             self.gather.no_tags();
@@ -256,25 +256,25 @@ impl Encoder {
         self.gather.out.put_i16(partition.error.0);
         self.gather.out.put_i64(partition.high_watermark);
         self.gather.out.put_i64(partition.last_stable_offset);
-        if self.shape.log_start {
+        if self.fields.log_start {
             self.gather.out.put_i64(partition.log_start);
         }
         match &partition.aborted {
             None => self.gather.null(),
             Some(aborted) => {
                 self.gather.count(aborted.len());
-                for ended in aborted {
-                    self.gather.out.put_i64(ended.producer_id);
-                    self.gather.out.put_i64(ended.first_offset);
+                for transaction in aborted {
+                    self.gather.out.put_i64(transaction.producer_id);
+                    self.gather.out.put_i64(transaction.first_offset);
                     self.gather.no_tags();
                 }
             }
         }
-        if self.shape.preferred_replica {
+        if self.fields.preferred_replica {
             self.gather.out.put_i32(partition.preferred_replica);
         }
         self.gather.records(partition.records);
-        if self.shape.flexible {
+        if self.fields.flexible {
             // Each tagged field is written as its tag, its size and its value. Kafka's three are structs,
             // which end with a 0 for their own number of tagged fields.
             let tags = u32::from(partition.diverging.is_some())
@@ -310,10 +310,10 @@ impl Encoder {
     }
 
     fn endpoints(&mut self, endpoints: &[LeaderEndpoint]) {
-        let mut inner = BytesMut::new();
-        put_endpoints(&mut inner, endpoints);
+        let mut encoded = BytesMut::new();
+        put_endpoints(&mut encoded, endpoints);
         self.gather.out.put_slice(&[1, 0]); // one tag, tag 0
-        put_varint(&mut self.gather.out, inner.len() as u32);
-        self.gather.out.put_slice(&inner);
+        put_varint(&mut self.gather.out, encoded.len() as u32);
+        self.gather.out.put_slice(&encoded);
     }
 }

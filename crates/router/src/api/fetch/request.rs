@@ -31,7 +31,7 @@ const LOGGED_CLIENT_ID: usize = 200;
 
 impl FetchContext {
     /// Returns the parameters of a request that apply to all its partitions.
-    pub(super) fn terms(&self, ctx: &RequestContext, request: &FetchRequest) -> FetchParams {
+    pub(super) fn params(&self, ctx: &RequestContext, request: &FetchRequest) -> FetchParams {
         let reader = reader(request);
         let is_follower = matches!(reader, FetchIsolation::Follower(_));
         let is_repair = request.unknown_tagged_fields.contains_key(&REPAIR_TAG)
@@ -53,9 +53,9 @@ impl FetchContext {
             charge.exempt_follower();
         }
         let charge = if is_follower { None } else { ctx.charge.clone() };
-        let most =
+        let byte_limit =
             charge.as_ref().map_or(self.max_bytes, |charge| charge.fetch_max_bytes().min(self.max_bytes));
-        let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(most);
+        let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(byte_limit);
         FetchParams {
             reader,
             broker_epoch,
@@ -88,7 +88,7 @@ fn session_request(
         epoch: request.session_epoch,
         uses_ids: uses_ids(ctx.api_version),
         follower: is_follower && ctx.allows(Operation::ClusterAction, Resource::CLUSTER),
-        client: SessionOwner { principal: ctx.principal.clone(), host: ctx.peer.ip() },
+        owner: SessionOwner { principal: ctx.principal.clone(), host: ctx.peer.ip() },
         client_id: truncate(client_id, LOGGED_CLIENT_ID).to_owned(),
         now: ctx.now,
         conditions,
@@ -96,20 +96,20 @@ fn session_request(
 }
 
 /// Checks for each requested partition that the client may read it.
-pub(super) fn allowed(
+pub(super) fn authorize_partitions(
     ctx: &RequestContext,
-    wanted: &[PartitionRequest],
-    terms: &FetchParams,
+    requested: &[PartitionRequest],
+    params: &FetchParams,
     image: &Image,
 ) -> Vec<Result<(), ErrorCode>> {
-    if matches!(terms.reader, FetchIsolation::Follower(_)) {
-        let may_follow = terms.session.follower;
-        return vec![may_follow.then_some(()).ok_or(ErrorCode::TOPIC_AUTHORIZATION_FAILED); wanted.len()];
+    if matches!(params.reader, FetchIsolation::Follower(_)) {
+        let may_follow = params.session.follower;
+        return vec![may_follow.then_some(()).ok_or(ErrorCode::TOPIC_AUTHORIZATION_FAILED); requested.len()];
     }
-    let mut allowed: Vec<Result<(), ErrorCode>> = Vec::with_capacity(wanted.len());
+    let mut allowed: Vec<Result<(), ErrorCode>> = Vec::with_capacity(requested.len());
     // Partitions of one topic are usually adjacent, so they share one check.
-    for run in wanted.chunk_by(|a, b| a.key.topic_id == b.key.topic_id && a.key.topic == b.key.topic) {
-        let result = terms.topic(&run[0].key).check_uses(ctx, Operation::Read, image, run.len());
+    for run in requested.chunk_by(|a, b| a.key.topic_id == b.key.topic_id && a.key.topic == b.key.topic) {
+        let result = params.topic(&run[0].key).check_uses(ctx, Operation::Read, image, run.len());
         allowed.extend(std::iter::repeat_n(result, run.len()));
     }
     allowed
@@ -127,13 +127,13 @@ fn reader(request: &FetchRequest) -> FetchIsolation {
 
 /// Returns the response to an unknown isolation level. Each requested partition gets the error, unless the
 /// request names topics by id.
-pub(super) fn refuse_isolation(wanted: &[PartitionRequest], session: &SessionRequest) -> FetchReply {
+pub(super) fn refuse_isolation(requested: &[PartitionRequest], session: &SessionRequest) -> FetchReply {
     let code = ErrorCode::UNKNOWN_SERVER_ERROR;
     let mut reply = FetchReply { session_id: session.id, ..FetchReply::refused(code) };
     if session.uses_ids {
         return reply;
     }
-    for one in wanted {
+    for one in requested {
         let refused = PartitionReply::empty(one.key.partition, code);
         reply.add(one.key.clone(), PartitionReply { aborted: Some(Vec::new()), ..refused });
     }
@@ -143,11 +143,11 @@ pub(super) fn refuse_isolation(wanted: &[PartitionRequest], session: &SessionReq
 /// Returns the requested and the forgotten partitions. Copies the name of each topic, because sessions and
 /// waiting requests would otherwise keep the request's frame in memory.
 pub(super) fn partitions(request: FetchRequest) -> (Vec<PartitionRequest>, Vec<PartitionKey>) {
-    let mut wanted = Vec::new();
+    let mut requested = Vec::new();
     for topic in request.topics {
         let name = TopicKey::from(TopicName(wire(&topic.topic)));
         for partition in topic.partitions {
-            wanted.push(PartitionRequest {
+            requested.push(PartitionRequest {
                 key: PartitionKey {
                     topic_id: TopicId(topic.topic_id),
                     topic: name.clone(),
@@ -170,5 +170,5 @@ pub(super) fn partitions(request: FetchRequest) -> (Vec<PartitionRequest>, Vec<P
             partition,
         })
     });
-    (wanted, forgotten.collect())
+    (requested, forgotten.collect())
 }

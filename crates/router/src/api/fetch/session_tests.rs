@@ -251,6 +251,6 @@ async fn names_the_follower_in_the_rack_once_it_has_fetched() {
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_again_when_a_download_has_ended() {
     let mut consumer = Consumer::new(18, usual());
-    consumer.replica(9).downloaded();
+    consumer.replica(9).on_download_finished();
     assert_eq!([consumer.reads(&[]), consumer.reads(&[])], [1, 0]);
 }

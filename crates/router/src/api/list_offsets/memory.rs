@@ -38,9 +38,10 @@ struct ReservedPermits {
 }
 
 impl SearchMemory {
-    /// `part` is the size in bytes of the `decompression` memory pool, of which searches use at most half.
-    pub(super) fn new(part: usize) -> Arc<Self> {
-        let total = (part / 2).min(MAX_BYTES);
+    /// `pool_bytes` is the size in bytes of the `decompression` memory pool, of which searches use at most
+    /// half.
+    pub(super) fn new(pool_bytes: usize) -> Arc<Self> {
+        let total = (pool_bytes / 2).min(MAX_BYTES);
         Arc::new(Self { free: Semaphore::new(total).into(), total, holders: Mutex::default() })
     }
 
@@ -49,7 +50,7 @@ impl SearchMemory {
     }
 
     /// Releases the reservations of searches on hung disks, so that searches on other disks can continue.
-    fn forget_hung(&self) {
+    fn release_hung_reservations(&self) {
         for holder in self.holders.lock().iter().filter_map(Weak::upgrade).filter(|it| (it.hangs)()) {
             holder.permits.lock().clear();
         }
@@ -79,7 +80,7 @@ impl<'a> SearchReservation<'a> {
         loop {
             match timeout(HANG_CHECK_INTERVAL, &mut granted).await {
                 Ok(permit) => return self.hold(permit.expect("the semaphore stays open")),
-                Err(_) => self.memory.forget_hung(),
+                Err(_) => self.memory.release_hung_reservations(),
             }
         }
     }

@@ -31,7 +31,7 @@ pub(super) struct Search {
 
 impl Search {
     /// Returns an empty reservation, which can be taken back while the replica's disk is offline or stalled.
-    fn claim<'a>(&self, memory: &'a SearchMemory) -> SearchReservation<'a> {
+    fn new_reservation<'a>(&self, memory: &'a SearchMemory) -> SearchReservation<'a> {
         let replica = self.replica.clone();
         SearchReservation::new(memory, move || {
             replica.is_offline() || replica.disk_state() >= DiskState::Stalled
@@ -60,47 +60,47 @@ impl Searches {
     /// to the reply's future.
     pub(super) fn run(
         mut self,
-        mut open: Vec<Search>,
+        mut unfinished: Vec<Search>,
         memory: &Arc<SearchMemory>,
     ) -> Reply<ListOffsetsResponse> {
         let began = Instant::now();
         let mut downloads = 0;
-        open.retain(|search| {
+        unfinished.retain(|search| {
             if began.elapsed() > INLINE_SEARCH_TIME {
                 return true;
             }
-            let wait = self.attempt(search, search.claim(memory));
+            let wait = self.attempt(search, search.new_reservation(memory));
             downloads += usize::from(matches!(wait, Some(Wait::Download)));
             wait.is_some()
         });
-        if open.is_empty() {
+        if unfinished.is_empty() {
             return Reply::Now(self.response);
         }
-        let answers: usize =
+        let response_bytes: usize =
             self.response.topics.iter().map(|topic| size_of_val(&topic.partitions[..])).sum();
-        let holds = answers + size_of_val(&open[..]);
-        let is_remote = downloads == open.len();
-        let reply = Reply::later(self.finish(open, memory.clone())).holding(holds);
+        let retained_bytes = response_bytes + size_of_val(&unfinished[..]);
+        let is_remote = downloads == unfinished.len();
+        let reply = Reply::later(self.finish(unfinished, memory.clone())).holding(retained_bytes);
         // A search on the local disk must not see records that later requests on this connection append, so
         // those have to wait (ADR 0017).
         if is_remote { reply } else { reply.before_next_request() }
     }
 
     /// Retries the searches after each download, until all have a result or the deadline has passed.
-    async fn finish(mut self, mut open: Vec<Search>, memory: Arc<SearchMemory>) -> ListOffsetsResponse {
+    async fn finish(mut self, mut unfinished: Vec<Search>, memory: Arc<SearchMemory>) -> ListOffsetsResponse {
         loop {
             let poll = LongPoll::new(usize::MAX);
             let mut slice = TimeSlice::begin();
-            for search in std::mem::take(&mut open) {
+            for search in std::mem::take(&mut unfinished) {
                 slice.yield_if_over().await;
                 // Watch as a consumer (`false`). The result can be ignored, because the search below sees any
                 // change that has happened in the meantime.
                 let _ = poll.watch(&search.replica, &search.replica.view(), false);
                 if self.attempt_waiting_for_memory(&search, &memory).await.is_some() {
-                    open.push(search);
+                    unfinished.push(search);
                 }
             }
-            if open.is_empty() || !poll.until(self.deadline).await || Instant::now() >= self.deadline {
+            if unfinished.is_empty() || !poll.until(self.deadline).await || Instant::now() >= self.deadline {
                 return self.response;
             }
         }
@@ -108,33 +108,33 @@ impl Searches {
 
     /// Same as [`attempt`](Self::attempt), but waits for memory until the deadline.
     async fn attempt_waiting_for_memory(&mut self, search: &Search, memory: &SearchMemory) -> Option<Wait> {
-        let mut claim = search.claim(memory);
+        let mut reservation = search.new_reservation(memory);
         loop {
             let began = Instant::now();
-            let wait = block_in_place(|| self.attempt(search, claim));
+            let wait = block_in_place(|| self.attempt(search, reservation));
             if let Some(charge) = &self.ctx.charge {
                 charge.add_time(began.elapsed());
             }
             let Some(Wait::Memory(bytes)) = wait else { return wait };
-            claim = search.claim(memory);
-            if timeout_at(self.deadline, claim.wait(bytes)).await.is_err() {
+            reservation = search.new_reservation(memory);
+            if timeout_at(self.deadline, reservation.wait(bytes)).await.is_err() {
                 return wait;
             }
         }
     }
 
     /// Puts the result of a search into the response, unless the search must wait.
-    fn attempt(&mut self, search: &Search, mut claim: SearchReservation<'_>) -> Option<Wait> {
+    fn attempt(&mut self, search: &Search, mut reservation: SearchReservation<'_>) -> Option<Wait> {
         let Search { response_index, ref replica, query, isolation, leader_epoch } = *search;
         // Only connections of the console act for a user.
         let limit = if self.ctx.client.user.get().is_some() { CONSOLE_MAX_BYTES } else { usize::MAX };
-        let mut room = |bytes| bytes <= limit && claim.try_grow_to(bytes);
-        let found = replica.list_offset_within(query, isolation, leader_epoch, &mut room);
-        if let Some(bytes) = claim.needed_bytes {
+        let mut try_reserve = |bytes| bytes <= limit && reservation.try_grow_to(bytes);
+        let result = replica.list_offset_within(query, isolation, leader_epoch, &mut try_reserve);
+        if let Some(bytes) = reservation.needed_bytes {
             return Some(Wait::Memory(bytes));
         }
         let partition = &mut self.response.topics[response_index.0].partitions[response_index.1];
-        *partition = partition_response(partition.partition_index, found, self.ctx.api_version);
-        (found == Err(ErrorCode::REQUEST_TIMED_OUT)).then_some(Wait::Download)
+        *partition = partition_response(partition.partition_index, result, self.ctx.api_version);
+        (result == Err(ErrorCode::REQUEST_TIMED_OUT)).then_some(Wait::Download)
     }
 }

@@ -28,22 +28,22 @@ type Outcomes = Vec<Outcome<OffsetFetchResult>>;
 pub(super) struct RestoredOffsets {
     image: Arc<Image>,
     /// Time of the restore, which is the commit time of every restored offset.
-    at: Millis,
+    restored_at: Millis,
     /// True if partitions without a committed offset also get the log start offset.
-    includes_unknown: bool,
+    includes_uncommitted: bool,
 }
 
 impl RestoredOffsets {
     /// Returns `None` unless the cluster was restored from a backup. `now` is the wall-clock time.
     pub(super) fn of(image: &Arc<Image>, now: Millis) -> Option<Self> {
         let defaults = image.configs.broker_default();
-        let at = Millis(restored::AT.get(defaults).ok()??);
-        let includes_unknown = restored::starts_unknown_groups_early(defaults, now);
-        Some(Self { image: image.clone(), at, includes_unknown })
+        let restored_at = Millis(restored::AT.get(defaults).ok()??);
+        let includes_uncommitted = restored::starts_unknown_groups_early(defaults, now);
+        Some(Self { image: image.clone(), restored_at, includes_uncommitted })
     }
 
     /// Queries the leaders for the log start offsets, and raises the selected offsets in a reply to them.
-    pub(super) fn raise(self, reply: Reply<Outcomes>, logs: Arc<OffsetLookup>) -> Reply<Outcomes> {
+    pub(super) fn raise(self, reply: Reply<Outcomes>, offset_lookup: Arc<OffsetLookup>) -> Reply<Outcomes> {
         Reply::later(async move {
             let mut outcomes = match reply {
                 Reply::Now(outcomes) => outcomes,
@@ -52,9 +52,9 @@ impl RestoredOffsets {
             };
             let mut partitions = BTreeSet::new();
             for answer in outcomes.iter_mut().flatten() {
-                partitions.extend(self.chosen(answer).into_iter().map(|(id, _)| id));
+                partitions.extend(self.partitions_to_raise(answer).into_iter().map(|(id, _)| id));
             }
-            let starts = logs.of(&self.image, partitions, LogBound::Start).await;
+            let starts = offset_lookup.lookup(&self.image, partitions, LogBound::Start).await;
             for answer in outcomes.iter_mut().flatten() {
                 self.raise_to(&starts, answer);
             }
@@ -64,13 +64,13 @@ impl RestoredOffsets {
 
     /// Raises the selected offsets of one group to `starts`. If a log start offset is unknown, the group gets
     /// a retriable error.
-    fn raise_to(&self, starts: &PartitionOffsets, answer: &mut OffsetFetchResult) {
-        let mut error = answer.error;
-        for (id, found) in self.chosen(answer) {
+    fn raise_to(&self, starts: &PartitionOffsets, result: &mut OffsetFetchResult) {
+        let mut error = result.error;
+        for (id, fetched_partition) in self.partitions_to_raise(result) {
             match starts.get(&id) {
-                Some(Ok(start)) if *start > found.offset => {
-                    found.offset = *start;
-                    found.leader_epoch = -1;
+                Some(Ok(start)) if *start > fetched_partition.offset => {
+                    fetched_partition.offset = *start;
+                    fetched_partition.leader_epoch = -1;
                 }
                 // Keep the offset if the brokers' principal may not describe the topic, because a retry would
                 // not help.
@@ -79,22 +79,30 @@ impl RestoredOffsets {
                 Some(Err(_)) | None => error = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             }
         }
-        answer.error = error;
+        result.error = error;
     }
 
-    /// Returns the partitions whose offset was restored, and with `includes_unknown` also those without an
-    /// offset.
-    fn chosen<'a>(
+    /// Returns the partitions whose offset was restored, and with `includes_uncommitted` also those without
+    /// an offset.
+    fn partitions_to_raise<'a>(
         &self,
-        answer: &'a mut OffsetFetchResult,
+        result: &'a mut OffsetFetchResult,
     ) -> Vec<(TopicPartitionId, &'a mut FetchedPartition)> {
         let mut chosen = Vec::new();
-        for fetched in &mut answer.topics {
+        for fetched in &mut result.topics {
             let Some(topic) = self.image.topic(&fetched.name) else { continue };
-            for found in &mut fetched.partitions {
-                let applies = found.committed_ms.map_or(self.includes_unknown, |ms| ms == self.at.0);
-                if applies && found.error == ErrorCode::NONE && topic.partition(found.partition).is_some() {
-                    chosen.push((TopicPartitionId { topic: topic.id, partition: found.partition }, found));
+            for fetched_partition in &mut fetched.partitions {
+                let applies = fetched_partition
+                    .committed_ms
+                    .map_or(self.includes_uncommitted, |ms| ms == self.restored_at.0);
+                if applies
+                    && fetched_partition.error == ErrorCode::NONE
+                    && topic.partition(fetched_partition.partition).is_some()
+                {
+                    chosen.push((
+                        TopicPartitionId { topic: topic.id, partition: fetched_partition.partition },
+                        fetched_partition,
+                    ));
                 }
             }
         }

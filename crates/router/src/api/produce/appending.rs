@@ -26,7 +26,7 @@ use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId};
 use tracing::debug;
 
 use super::{
-    Appender, ProduceProgress, failed, name_leaders, protected,
+    Appender, ProduceProgress, add_leader_hints, partition_error, protected,
     transaction::{self, VerifiedPartitions, adds_partitions},
     uses_ids,
 };
@@ -45,26 +45,26 @@ const MAX_RECORD_ERROR_BYTES: usize = 1 << 20;
 
 /// The state of a request while its batches are being appended.
 pub(super) struct Appending<'a> {
-    pub(super) handler: &'a Appender,
+    pub(super) appender: &'a Appender,
     pub(super) ctx: &'a RequestContext,
     /// The result of the wait for postponed batches. `None` during the first attempt.
-    pub(super) waited: Option<Result<(), String>>,
-    pub(super) written: ProduceProgress,
+    pub(super) wait_result: Option<Result<(), String>>,
+    pub(super) progress: ProduceProgress,
 }
 
 impl Appending<'_> {
     /// Appends to the partitions of a topic in order, moving long work off the Tokio worker thread.
-    pub(super) fn topic(&mut self, topic: TopicProduceData, slice: &TimeSlice) {
+    pub(super) fn append_topic(&mut self, topic: TopicProduceData, slice: &TimeSlice) {
         let TopicProduceData { name, topic_id, partition_data, .. } = topic;
         let id = TopicId(topic_id);
-        let replicas = &self.handler.replicas;
+        let replicas = &self.appender.replicas;
         let hosted = TopicRef::new(uses_ids(self.ctx.api_version), id, &name).hosted(replicas);
         let mut partitions = Vec::with_capacity(partition_data.len());
         slice.for_each(last_of_each(partition_data), |partition| {
-            let place = (self.written.response.responses.len(), partitions.len());
-            partitions.push(self.respond(hosted.as_deref(), (id, &name), partition, place));
+            let response_index = (self.progress.response.responses.len(), partitions.len());
+            partitions.push(self.respond(hosted.as_deref(), (id, &name), partition, response_index));
         });
-        self.written.response.responses.push(
+        self.progress.response.responses.push(
             TopicProduceResponse::default()
                 .with_name(name)
                 .with_topic_id(topic_id)
@@ -72,21 +72,21 @@ impl Appending<'_> {
         );
     }
 
-    /// Appends or postpones a batch, and returns its part of the response, which belongs at `place`.
+    /// Appends or postpones a batch, and returns its part of the response, which belongs at `response_index`.
     pub(super) fn respond(
         &mut self,
         hosted: Option<&HostedTopic>,
         topic: (TopicId, &TopicName),
         partition: PartitionProduceData,
-        place: (usize, usize),
+        response_index: (usize, usize),
     ) -> PartitionProduceResponse {
         let index = partition.index;
         let is_long = partition.records.as_ref().is_some_and(|records| records.len() > LONG_APPEND);
-        match block_in_place_if(is_long, || self.partition(hosted, topic, &partition)) {
+        match block_in_place_if(is_long, || self.append_partition(hosted, topic, &partition)) {
             Ok(appended) => {
                 if appended.pending_ack.ready() != Some(ErrorCode::NONE) {
-                    self.written.response_indexes.push(place);
-                    self.written.pending_acks.push(appended.pending_ack);
+                    self.progress.response_indexes.push(response_index);
+                    self.progress.pending_acks.push(appended.pending_ack);
                 }
                 PartitionProduceResponse::default()
                     .with_index(index)
@@ -95,20 +95,20 @@ impl Appending<'_> {
                     .with_log_start_offset(appended.log_start)
             }
             Err(refusal) if refusal.code == ErrorCode::OPERATION_NOT_ATTEMPTED => {
-                self.written.postponed.replicas.extend(hosted.and_then(|it| it.partition(index)).cloned());
-                self.written.postponed.batches.push((place, partition));
-                failed(index, refusal.code)
+                self.progress.postponed.replicas.extend(hosted.and_then(|it| it.partition(index)).cloned());
+                self.progress.postponed.batches.push((response_index, partition));
+                partition_error(index, refusal.code)
             }
             Err(mut refusal) => {
-                self.written.failed = true;
-                if self.written.record_error_bytes > MAX_RECORD_ERROR_BYTES
+                self.progress.failed = true;
+                if self.progress.record_error_bytes > MAX_RECORD_ERROR_BYTES
                     && !refusal.record_errors.is_empty()
                 {
                     refusal.record_errors = Vec::new();
                     refusal.message = None;
                 }
                 let reasons = refusal.record_errors.iter().filter_map(|(_, reason)| reason.as_ref());
-                self.written.record_error_bytes += reasons.map(String::len).sum::<usize>();
+                self.progress.record_error_bytes += reasons.map(String::len).sum::<usize>();
                 refusal_response(index, refusal)
             }
         }
@@ -117,23 +117,28 @@ impl Appending<'_> {
     /// Ends a pass over the batches: adds leader hints to the errors, and releases what only postponed
     /// batches would need.
     pub(super) fn finish(self) -> ProduceProgress {
-        let Self { handler, ctx, mut written, .. } = self;
-        if written.failed {
-            name_leaders(&mut written.response, &handler.replicas.image(), ctx.api_version, &ctx.listener);
+        let Self { appender, ctx, mut progress, .. } = self;
+        if progress.failed {
+            add_leader_hints(
+                &mut progress.response,
+                &appender.replicas.image(),
+                ctx.api_version,
+                &ctx.listener,
+            );
         }
-        if written.postponed.batches.is_empty() {
+        if progress.postponed.batches.is_empty() {
             // Release the frame, because the tail cache counts it for as long as a reference exists.
-            written.frame = None;
-            written.joined = VerifiedPartitions::default();
+            progress.frame = None;
+            progress.verified = VerifiedPartitions::default();
         }
-        written
+        progress
     }
 
     /// Appends a batch. If this fails, the client may get the error of an earlier refused batch.
     ///
     /// If the partition does not know the producer, the batch may start with any sequence number. The batch
     /// is refused only if an earlier refusal shows that batches before it are missing.
-    fn partition(
+    fn append_partition(
         &self,
         hosted: Option<&HostedTopic>,
         topic: (TopicId, &TopicName),
@@ -141,7 +146,7 @@ impl Appending<'_> {
     ) -> Result<AppendResult, ProduceRefusal> {
         // `ClientFromZero` makes the partition refuse an unknown producer that does not start at sequence 0.
         // Producers without acks=all tolerate lost batches, so a sequence gap does not matter for them.
-        let origin = if self.written.acks == -1 { Origin::ClientFromZero } else { Origin::Client };
+        let origin = if self.progress.acks == -1 { Origin::ClientFromZero } else { Origin::Client };
         let refusal = match self.append(hosted, topic, partition, origin) {
             Ok(appended) => return Ok(appended),
             Err(refusal) => self.resolve_refusal(refusal, topic, partition),
@@ -153,7 +158,7 @@ impl Appending<'_> {
         // missing.
         let replica = hosted.and_then(|hosted| hosted.partition(partition.index));
         let begins_transaction =
-            replica.is_some_and(|replica| self.written.joined.contains_key(replica.name()));
+            replica.is_some_and(|replica| self.progress.verified.contains_key(replica.name()));
         if begins_transaction && adds_partitions(self.ctx.api_version) {
             return Err(ProduceRefusal { code: ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ..refusal });
         }
@@ -174,8 +179,8 @@ impl Appending<'_> {
         (id, name): (TopicId, &TopicName),
         partition: &PartitionProduceData,
     ) -> ProduceRefusal {
-        let mut known = self.handler.refused.lock();
-        if refusal.lacks_memory && known.is_half_full(self.ctx.now) {
+        let mut recent_refusals = self.appender.recent_refusals.lock();
+        if refusal.lacks_memory && recent_refusals.is_half_full(self.ctx.now) {
             // A flood of new producers must not evict the remembered refusals of other producers, so mark the
             // connection instead.
             let until = self.ctx.now.plus(RecentRefusals::REMEMBERED_MS);
@@ -192,7 +197,7 @@ impl Appending<'_> {
         };
         let header = partition.records.as_deref().and_then(|batch| BatchHeader::parse(batch).ok());
         let Some(header) = header.filter(|header| header.records_count > 0) else { return refusal };
-        let code = known.error_for(
+        let code = recent_refusals.error_for(
             self.ctx.now,
             stream,
             &(&header).into(),
@@ -212,7 +217,7 @@ impl Appending<'_> {
     ) -> Result<AppendResult, ProduceRefusal> {
         let replica = hosted.and_then(|hosted| hosted.partition(partition.index));
         let Some(replica) = replica else {
-            let image = self.handler.replicas.image();
+            let image = self.appender.replicas.image();
             let topic = TopicRef::new(uses_ids(self.ctx.api_version), id, name);
             return Err(ProduceRefusal::code(topic.not_hosted_error(&image, partition.index)));
         };
@@ -223,31 +228,31 @@ impl Appending<'_> {
             debug!("{}: refused a batch: {}", replica.name(), refusal.message);
             ProduceRefusal::code(refusal.code)
         })?;
-        if !matches!(self.written.acks, -1..=1) {
+        if !matches!(self.progress.acks, -1..=1) {
             return Err(ProduceRefusal::code(ErrorCode::INVALID_REQUIRED_ACKS));
         }
         protected::check(self.ctx, &replica.name().topic).map_err(ProduceRefusal::code)?;
-        if is_owned_by_registry(&self.handler.replicas, &replica.name().topic) {
+        if is_owned_by_registry(&self.appender.replicas, &replica.name().topic) {
             let message = Some("Only the schema registry writes to this topic. Use its HTTP API".to_owned());
             return Err(ProduceRefusal {
                 message,
                 ..ProduceRefusal::code(ErrorCode::INVALID_TOPIC_EXCEPTION)
             });
         }
-        if let Some(Err(error)) = self.written.joined.get(replica.name()) {
+        if let Some(Err(error)) = self.progress.verified.get(replica.name()) {
             return Err(transaction::refusal(*error, self.ctx.api_version));
         }
         let options = AppendOptions {
-            acks: self.written.acks,
+            acks: self.progress.acks,
             origin,
             version: self.ctx.api_version,
-            frame: self.written.frame.as_ref(),
+            frame: self.progress.frame.as_ref(),
             leader_epoch: None,
         };
         self.append_checked(replica, records, &options).map_err(|refusal| {
             // Postpone the batch, at most once, if the disk hangs and the producer has nowhere else to write.
             if refusal.code == ErrorCode::KAFKA_STORAGE_ERROR
-                && self.waited.is_none()
+                && self.wait_result.is_none()
                 && replica.awaits_disk()
             {
                 return ProduceRefusal::code(ErrorCode::OPERATION_NOT_ATTEMPTED);
@@ -257,7 +262,7 @@ impl Appending<'_> {
             // error, and the retry will be verified.
             let was_skipped = refusal.code == ErrorCode::INVALID_TXN_STATE
                 && is_transactional(records)
-                && !self.written.joined.contains_key(replica.name());
+                && !self.progress.verified.contains_key(replica.name());
             if was_skipped { ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER) } else { refusal }
         })
     }
@@ -269,7 +274,7 @@ fn refusal_response(index: i32, refusal: ProduceRefusal) -> PartitionProduceResp
             .with_batch_index(at)
             .with_batch_index_error_message(message.map(StrBytes::from_string))
     });
-    failed(index, refusal.code)
+    partition_error(index, refusal.code)
         .with_log_start_offset(refusal.log_start)
         .with_error_message(refusal.message.map(StrBytes::from_string))
         .with_record_errors(errors.collect())

@@ -27,29 +27,34 @@ pub(super) struct Postponed {
 
 impl Appender {
     /// Waits for the disks and the schemas, and appends the postponed batches.
-    pub(super) async fn resume(&self, ctx: &RequestContext, mut written: ProduceProgress) -> ProduceProgress {
-        let Postponed { batches, replicas } = std::mem::take(&mut written.postponed);
+    pub(super) async fn resume(
+        &self,
+        ctx: &RequestContext,
+        mut progress: ProduceProgress,
+    ) -> ProduceProgress {
+        let Postponed { batches, replicas } = std::mem::take(&mut progress.postponed);
         if batches.is_empty() {
-            return written;
+            return progress;
         }
         let began = Instant::now();
-        while replicas.iter().any(|it| it.awaits_disk()) && began.elapsed() < written.timeout {
+        while replicas.iter().any(|it| it.awaits_disk()) && began.elapsed() < progress.timeout {
             sleep(DISK_CHECK_INTERVAL).await;
         }
         // Wait for schemas only if a topic validates them. `refuses` is true if any of these topics rejects
         // invalid records.
-        let waited = match replicas.iter().filter_map(|it| Some(it.schema_validation()?.refuses)).max() {
+        let wait_result = match replicas.iter().filter_map(|it| Some(it.schema_validation()?.refuses)).max() {
             Some(refuses) => Some(self.schemas.wait(refuses).await),
             None => Some(Ok(())),
         };
-        let mut appending = Appending { handler: self, ctx, waited, written };
-        TimeSlice::begin().for_each(batches, |(place, partition)| {
-            let topic = &appending.written.response.responses[place.0];
+        let mut appending = Appending { appender: self, ctx, wait_result, progress };
+        TimeSlice::begin().for_each(batches, |(response_index, partition)| {
+            let topic = &appending.progress.response.responses[response_index.0];
             let id = TopicId(topic.topic_id);
             let name = topic.name.clone();
             let hosted = TopicRef::new(uses_ids(ctx.api_version), id, &name).hosted(&self.replicas);
-            let response = appending.respond(hosted.as_deref(), (id, &name), partition, place);
-            appending.written.response.responses[place.0].partition_responses[place.1] = response;
+            let response = appending.respond(hosted.as_deref(), (id, &name), partition, response_index);
+            appending.progress.response.responses[response_index.0].partition_responses[response_index.1] =
+                response;
         });
         appending.finish()
     }

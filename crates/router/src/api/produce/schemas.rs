@@ -17,7 +17,7 @@ use super::{Appender, appending::Appending};
 
 /// Validates batches against the schemas in the registry.
 pub trait SchemaChecks: Send + Sync {
-    /// Calls `append` with an inspector that enforces `rules`. `waited` is the result of
+    /// Calls `append` with an inspector that enforces `validation`. `wait_result` is the result of
     /// [`wait`](Self::wait), if the caller has already waited.
     ///
     /// # Errors
@@ -27,9 +27,9 @@ pub trait SchemaChecks: Send + Sync {
         &self,
         client: &StateCreator<'_>,
         replica: &Replica,
-        rules: &SchemaValidation,
+        validation: &SchemaValidation,
         batch_bytes: usize,
-        waited: Option<&Result<(), String>>,
+        wait_result: Option<&Result<(), String>>,
         append: &dyn Fn(&mut dyn Inspector) -> Result<AppendResult, ProduceRefusal>,
     ) -> Result<AppendResult, ProduceRefusal>;
 
@@ -46,9 +46,9 @@ impl Appending<'_> {
         records: &Bytes,
         options: &AppendOptions<'_>,
     ) -> Result<AppendResult, ProduceRefusal> {
-        let Appender { replicas, schemas, .. } = self.handler;
+        let Appender { replicas, schemas, .. } = self.appender;
         let client = self.ctx.creator();
-        let Some(rules) = replica.schema_validation() else {
+        let Some(validation) = replica.schema_validation() else {
             return replicas.append_for(Some(&client), replica, records, options, None);
         };
         // A follower must not load the schemas for a batch that it refuses anyway.
@@ -56,10 +56,10 @@ impl Appending<'_> {
             return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
         // Once a batch is postponed, so are all later ones that need validation.
-        if !self.written.postponed.batches.is_empty() {
+        if !self.progress.postponed.batches.is_empty() {
             return Err(ProduceRefusal::code(ErrorCode::OPERATION_NOT_ATTEMPTED));
         }
-        schemas.check(&client, replica, &rules, records.len(), self.waited.as_ref(), &|inspector| {
+        schemas.check(&client, replica, &validation, records.len(), self.wait_result.as_ref(), &|inspector| {
             replicas.append_for(Some(&client), replica, records, options, Some(inspector))
         })
     }

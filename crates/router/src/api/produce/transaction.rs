@@ -28,7 +28,7 @@ pub(super) type VerifiedPartitions = HashMap<TopicPartition, Result<Verification
 pub(super) struct PendingVerification {
     producer: Producer,
     /// One for each partition that is new to the transaction.
-    new: Vec<Verification>,
+    verifications: Vec<Verification>,
     /// True if the coordinator adds the partitions, false if it only verifies that the client has added them.
     adds: bool,
     /// False if the coordinator is skipped, because `transaction.partition.verification.enable` is off and
@@ -49,7 +49,7 @@ impl PendingVerification {
     ) -> Result<Option<Self>, (ErrorCode, Option<String>)> {
         let Some(id) = &request.transactional_id else { return Ok(None) };
         let mut producer = None;
-        let mut new = Vec::new();
+        let mut verifications = Vec::new();
         for topic in &request.topic_data {
             let hosted =
                 TopicRef::new(uses_ids(version), TopicId(topic.topic_id), &topic.name).hosted(replicas);
@@ -59,32 +59,34 @@ impl PendingVerification {
                 let Some(header) = header.filter(|it| it.is_transactional() && it.has_producer_id()) else {
                     continue;
                 };
-                let of_batch = (header.producer_id, header.producer_epoch);
-                if *producer.get_or_insert(of_batch) != of_batch {
+                let batch_producer = (header.producer_id, header.producer_epoch);
+                if *producer.get_or_insert(batch_producer) != batch_producer {
                     let message = "Transactional records contained more than one producer ID";
                     return Err((ErrorCode::INVALID_PRODUCER_ID_MAPPING, Some(message.to_owned())));
                 }
                 let replica = hosted.as_ref().and_then(|hosted| hosted.partition(partition.index));
-                new.extend(replica.and_then(|replica| replica.verify(of_batch.0, of_batch.1)));
+                verifications
+                    .extend(replica.and_then(|replica| replica.verify(batch_producer.0, batch_producer.1)));
             }
         }
         let Some((producer_id, producer_epoch)) = producer else { return Ok(None) };
-        if new.is_empty() {
+        if verifications.is_empty() {
             return Ok(None);
         }
         let producer = Producer { transactional_id: shared(id), producer_id, producer_epoch };
         let adds = adds_partitions(version);
         let needs_coordinator = adds || replicas.config().transactions.partition_verification;
-        Ok(Some(Self { producer, new, adds, needs_coordinator }))
+        Ok(Some(Self { producer, verifications, adds, needs_coordinator }))
     }
 
     /// Has the coordinator add or verify the partitions.
     pub(super) async fn finish(self, coordinators: &Coordinators<Transactions>) -> VerifiedPartitions {
-        let partitions: Vec<_> = self.new.iter().map(|new| new.partition().clone()).collect();
+        let partitions: Vec<_> =
+            self.verifications.iter().map(|verification| verification.partition().clone()).collect();
         let results = if self.needs_coordinator {
-            add_or_verify_partitions(coordinators, self.producer, self.new, self.adds).await
+            add_or_verify_partitions(coordinators, self.producer, self.verifications, self.adds).await
         } else {
-            self.new.into_iter().map(Ok).collect()
+            self.verifications.into_iter().map(Ok).collect()
         };
         partitions.into_iter().zip(results).collect()
     }

@@ -36,7 +36,7 @@ pub(super) fn heartbeat(ctx: &RequestContext, request: &Request) -> Result<Strea
         check_topics(ctx, topology)?;
     }
     let member = member_heartbeat!(ctx, request);
-    let owned = owned(request);
+    let owned = owned_tasks(request);
     if owned.is_err() {
         // As in Kafka, an error in the member's own fields is reported first.
         StreamsHeartbeat::check_member(&member)?;
@@ -59,11 +59,13 @@ pub(super) fn heartbeat(ctx: &RequestContext, request: &Request) -> Result<Strea
 
 /// Checks the names of a topology's topics, and that the client may describe them.
 fn check_topics(ctx: &RequestContext, topology: &sent::Topology) -> Result<(), ApiError> {
-    let names = topology.subtopologies.iter().flat_map(|part| {
-        let internal = part.repartition_source_topics.iter().chain(&part.state_changelog_topics);
-        part.source_topics
+    let names = topology.subtopologies.iter().flat_map(|subtopology| {
+        let internal =
+            subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
+        subtopology
+            .source_topics
             .iter()
-            .chain(&part.repartition_sink_topics)
+            .chain(&subtopology.repartition_sink_topics)
             .chain(internal.map(|topic| &topic.name))
     });
     let mut seen = HashSet::new();
@@ -86,7 +88,7 @@ fn check_topics(ctx: &RequestContext, topology: &sent::Topology) -> Result<(), A
 }
 
 /// Merges the active, standby and warm-up tasks that the member owns into one set.
-fn owned(request: &Request) -> Result<Option<BTreeSet<Task>>, ApiError> {
+fn owned_tasks(request: &Request) -> Result<Option<BTreeSet<Task>>, ApiError> {
     let lists = [
         (Role::Active, "ActiveTasks", &request.active_tasks),
         (Role::Standby, "StandbyTasks", &request.standby_tasks),
@@ -129,16 +131,22 @@ fn subtopology_id(id: &StrBytes) -> Result<Arc<str>, ApiError> {
 
 fn topology(topology: &sent::Topology) -> Result<Topology, ApiError> {
     let mut subtopologies = BTreeMap::new();
-    for part in &topology.subtopologies {
-        if subtopologies.insert(shared(&part.subtopology_id), subtopology(part)).is_some() {
-            let text = format!("Subtopology {} is defined more than once.", part.subtopology_id.as_str());
+    for sent_subtopology in &topology.subtopologies {
+        if subtopologies
+            .insert(shared(&sent_subtopology.subtopology_id), subtopology(sent_subtopology))
+            .is_some()
+        {
+            let text = format!(
+                "Subtopology {} is defined more than once.",
+                sent_subtopology.subtopology_id.as_str()
+            );
             return Err(ApiError::new(ErrorCode::STREAMS_INVALID_TOPOLOGY, text));
         }
     }
     Ok(Topology { epoch: topology.epoch, subtopologies })
 }
 
-fn subtopology(part: &sent::Subtopology) -> Subtopology {
+fn subtopology(sent_subtopology: &sent::Subtopology) -> Subtopology {
     let names = |names: &[TopicName]| -> Vec<Arc<str>> { names.iter().map(|name| shared(name)).collect() };
     let copartitioned = |group: &sent::CopartitionGroup| CopartitionGroup {
         source_topics: group.source_topics.clone(),
@@ -146,12 +154,12 @@ fn subtopology(part: &sent::Subtopology) -> Subtopology {
         repartition_source_topics: group.repartition_source_topics.clone(),
     };
     Subtopology {
-        source_topics: names(&part.source_topics),
-        source_regexes: part.source_topic_regex.iter().map(shared).collect(),
-        changelog_topics: part.state_changelog_topics.iter().map(topic).collect(),
-        repartition_sink_topics: names(&part.repartition_sink_topics),
-        repartition_source_topics: part.repartition_source_topics.iter().map(topic).collect(),
-        copartition_groups: part.copartition_groups.iter().map(copartitioned).collect(),
+        source_topics: names(&sent_subtopology.source_topics),
+        source_regexes: sent_subtopology.source_topic_regex.iter().map(shared).collect(),
+        changelog_topics: sent_subtopology.state_changelog_topics.iter().map(topic).collect(),
+        repartition_sink_topics: names(&sent_subtopology.repartition_sink_topics),
+        repartition_source_topics: sent_subtopology.repartition_source_topics.iter().map(topic).collect(),
+        copartition_groups: sent_subtopology.copartition_groups.iter().map(copartitioned).collect(),
     }
 }
 
@@ -238,7 +246,10 @@ mod tests {
         let two = two.with_member_epoch(1);
         assert_eq!(error(&two), (42, "If one task-type is non-null, all must be non-null.".to_owned()));
         let task = Task { role: Role::Standby, subtopology: "0".into(), partition: 4 };
-        assert_eq!(owned(&two.with_warmup_tasks(Some(Vec::new()))).expect("valid"), Some([task].into()));
-        assert_eq!(owned(&Request::default()).expect("valid"), None);
+        assert_eq!(
+            owned_tasks(&two.with_warmup_tasks(Some(Vec::new()))).expect("valid"),
+            Some([task].into())
+        );
+        assert_eq!(owned_tasks(&Request::default()).expect("valid"), None);
     }
 }

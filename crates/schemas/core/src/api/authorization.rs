@@ -19,13 +19,13 @@ pub(super) type ReadableVersions = BTreeMap<(Arc<str>, i32), bool>;
 
 impl RequestContext<'_> {
     pub(super) fn may_read(&self, subject: &str) -> bool {
-        self.rights.allows(Operation::Describe, Resource::Topic(&topic_of(subject)))
+        self.permissions.allows(Operation::Describe, Resource::Topic(&topic_of(subject)))
     }
 
     /// Fails with status 403 unless the ACLs of the subject's topic allow the operation.
     pub(super) fn require(&self, operation: Operation, subject: &str) -> ApiResult<()> {
         let topic = topic_of(subject);
-        if self.rights.allows(operation, Resource::Topic(&topic)) {
+        if self.permissions.allows(operation, Resource::Topic(&topic)) {
             return Ok(());
         }
         Err(Response::forbidden(MissingPermission { operation, topic: Some(topic.into()) }))
@@ -35,7 +35,7 @@ impl RequestContext<'_> {
     /// subject.
     pub(super) fn require_cluster(&self) -> ApiResult<()> {
         let operation = Operation::AlterConfigs;
-        if self.rights.allows(operation, Resource::Cluster) {
+        if self.permissions.allows(operation, Resource::Cluster) {
             return Ok(());
         }
         Err(Response::forbidden(MissingPermission { operation, topic: None }))
@@ -58,22 +58,22 @@ impl RequestContext<'_> {
     /// True if the user may read the version's subject, or the subject of a schema that references the
     /// version directly or indirectly.
     pub(super) fn may_read_version(&self, version: &Arc<Version>) -> bool {
-        let mut verdicts = self.verdicts.borrow_mut();
+        let mut readable_versions = self.readable_versions.borrow_mut();
         // The chain of referrers from the first version to the current one. The current one references them
         // all, so they are all readable if it is.
         let mut path = Vec::new();
         let mut waiting = vec![(version.clone(), 0)];
         while let Some((version, depth)) = waiting.pop() {
-            let place = (version.subject.clone(), version.number);
-            let known = verdicts.get(&place).copied();
+            let key = (version.subject.clone(), version.number);
+            let cached = readable_versions.get(&key).copied();
             path.truncate(depth);
-            if known.unwrap_or_else(|| self.may_read(&version.subject)) {
-                verdicts.extend(path.into_iter().map(|place| (place, true)));
+            if cached.unwrap_or_else(|| self.may_read(&version.subject)) {
+                readable_versions.extend(path.into_iter().map(|key| (key, true)));
                 return true;
             }
-            if known.is_none() {
-                verdicts.insert(place.clone(), false);
-                path.push(place);
+            if cached.is_none() {
+                readable_versions.insert(key.clone(), false);
+                path.push(key);
                 let state = self.registry.state();
                 waiting.extend(state.versions.referrers(&version).map(|it| (it.clone(), depth + 1)));
             }
@@ -88,10 +88,10 @@ impl RequestContext<'_> {
     /// serializers look them up by their text.
     pub(super) fn read_as_reference(&self, subject: &str, action: Action) -> Option<String> {
         match action {
-            Action::Get(which @ VersionSelector::Number(_), shape) => {
+            Action::Get(selector @ VersionSelector::Number(_), response_format) => {
                 let versions = self.versions(subject);
-                let version = select(subject, &versions, which, self.query.deleted).ok()?;
-                self.may_read_version(version).then(|| self.show(version, shape))
+                let version = select(subject, &versions, selector, self.query.deleted).ok()?;
+                self.may_read_version(version).then(|| self.render(version, response_format))
             }
             Action::LookUp => {
                 let mut versions = self.versions(subject);

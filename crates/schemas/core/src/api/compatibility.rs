@@ -23,26 +23,26 @@ const TOO_MUCH_WORK: &str = "The check of all versions needs too much work. Dele
 impl RequestContext<'_> {
     /// Handles `POST /compatibility/...`: checks the schema in the request (the [`Draft`]) against the
     /// selected version or, without one, against the versions that a registration would check.
-    pub(super) fn check(
+    pub(super) fn check_compatibility(
         &self,
         subject: &str,
         versions: &[Arc<Version>],
-        which: Option<VersionSelector>,
+        selector: Option<VersionSelector>,
     ) -> ApiResult<String> {
         let config = self.config(subject);
-        let against = match which {
+        let against = match selector {
             None => versions,
             Some(VersionSelector::Latest) if versions.iter().all(|version| version.is_deleted) => &[],
-            Some(which) => std::slice::from_ref(select(subject, versions, which, false)?),
+            Some(selector) => std::slice::from_ref(select(subject, versions, selector, false)?),
         };
         let Comparison { problems, warnings } =
             self.compare(&self.draft(subject, versions, &config)?, against, &config)?;
-        let answer = Object::new().raw("is_compatible", &problems.is_empty());
+        let body = Object::new().raw("is_compatible", &problems.is_empty());
         if !self.query.verbose {
-            return Ok(answer.end());
+            return Ok(body.end());
         }
         let warnings = warnings.iter().map(|warning| quoted(&format!("Warning: {warning}")));
-        Ok(answer.raw("messages", &array(problems.iter().map(|it| quoted(it)).chain(warnings))).end())
+        Ok(body.raw("messages", &array(problems.iter().map(|it| quoted(it)).chain(warnings))).end())
     }
 
     /// Compares a draft with the live versions in its compatibility group, newest first, and stops at the
@@ -54,9 +54,9 @@ impl RequestContext<'_> {
         config: &Config,
     ) -> ApiResult<Comparison> {
         let new = self.parse_draft(draft)?;
-        let mut all = Comparison::default();
+        let mut comparison = Comparison::default();
         if config.level() == "NONE" {
-            return Ok(all);
+            return Ok(comparison);
         }
         // The work of a preceding search depends on what this node has cached, so it must not affect the
         // result.
@@ -66,41 +66,49 @@ impl RequestContext<'_> {
         for old in versions.iter().rev().filter(|version| !version.is_deleted) {
             let contract = &old.content.contract;
             if let Some(name) = group
-                && self.work.may_scan(contract.bytes())
+                && self.work.try_charge_bytes(contract.bytes())
                 && contract.properties().remove(name) != own_group
             {
                 continue;
             }
-            self.compare_with(new, old, config, &mut all);
+            self.compare_with(new, old, config, &mut comparison);
             if self.work.is_exhausted() {
-                all.problems = vec![TOO_MUCH_WORK.into()];
+                comparison.problems = vec![TOO_MUCH_WORK.into()];
             }
-            all.warnings.truncate(MAX_FINDINGS);
-            if !all.problems.is_empty() || !config.level().ends_with("_TRANSITIVE") {
+            comparison.warnings.truncate(MAX_FINDINGS);
+            if !comparison.problems.is_empty() || !config.level().ends_with("_TRANSITIVE") {
                 break;
             }
         }
-        Ok(all)
+        Ok(comparison)
     }
 
     /// Compares the new schema with one version, in the directions that the level requires, and adds the
-    /// problems and warnings to `all`.
-    fn compare_with(&self, new: &ParsedSchema, version: &Version, config: &Config, all: &mut Comparison) {
+    /// problems and warnings to `comparison`.
+    fn compare_with(
+        &self,
+        new: &ParsedSchema,
+        version: &Version,
+        config: &Config,
+        comparison: &mut Comparison,
+    ) {
         let number = version.number;
         let old = match self.parse(version) {
             Ok(old) => old,
             Err(reason) => {
                 let advice = "Delete that version, or set the level NONE.";
-                return all.problems.push(format!("Version {number} cannot be parsed. {reason} {advice}"));
+                return comparison
+                    .problems
+                    .push(format!("Version {number} cannot be parsed. {reason} {advice}"));
             }
         };
         let mut read = |reader: &ParsedSchema, writer: &ParsedSchema, roles: String| {
-            if self.work.may_begin(reader.source_bytes + writer.source_bytes) {
+            if self.work.try_charge_operation(reader.source_bytes + writer.source_bytes) {
                 let (Comparison { problems, warnings }, steps) =
-                    count_steps(|| reader.reads(writer, config.policy()));
+                    count_steps(|| reader.can_read(writer, config.policy()));
                 self.work.add_steps(steps);
-                all.problems.extend(problems.iter().map(|problem| format!("{roles}: {problem}")));
-                all.warnings.extend(warnings.iter().map(|warning| format!("{roles}: {warning}")));
+                comparison.problems.extend(problems.iter().map(|problem| format!("{roles}: {problem}")));
+                comparison.warnings.extend(warnings.iter().map(|warning| format!("{roles}: {warning}")));
             }
         };
         if !config.level().starts_with("FORWARD") {

@@ -52,13 +52,13 @@ impl RequestContext<'_> {
         &self,
         subject: &str,
         versions: &[Arc<Version>],
-        which: VersionSelector,
+        selector: VersionSelector,
     ) -> ApiResult<Decision> {
-        let version = match (which, versions.last()) {
+        let version = match (selector, versions.last()) {
             // Clients soft-delete `latest` and then delete `latest` permanently. Both requests must resolve
             // to the same version.
             (VersionSelector::Latest, Some(last)) if self.query.permanent => last,
-            _ => select(subject, versions, which, true)?,
+            _ => select(subject, versions, selector, true)?,
         };
         self.check_writable(subject)?;
         let number = version.number;
@@ -136,7 +136,7 @@ impl RequestContext<'_> {
         are_last: bool,
         body: String,
     ) -> ApiResult<Decision> {
-        let mut records = Vec::from_iter(self.mark_before_removal(versions));
+        let mut records = Vec::from_iter(self.id_marker_before_removal(versions));
         let mut bytes = batch_bytes(&records);
         for (count, version) in versions.iter().rev().enumerate() {
             if bytes > MAX_APPEND_BYTES / 2 {
@@ -167,10 +167,10 @@ impl RequestContext<'_> {
 
     /// Returns a new id marker, unless the current one is already above the ids of these versions. An id
     /// marker is a record that keeps deleted ids from being assigned again (see `state/maintenance.rs`).
-    fn mark_before_removal(&self, versions: &[Arc<Version>]) -> Option<Record> {
+    fn id_marker_before_removal(&self, versions: &[Arc<Version>]) -> Option<Record> {
         let context = versions.first()?.context();
         let state = self.registry.state();
         let ids = state.versions.context(context)?;
-        versions.iter().any(|version| version.id >= ids.mark).then(|| state.mark(context))
+        versions.iter().any(|version| version.id >= ids.marker_id).then(|| state.next_id_marker(context))
     }
 }

@@ -81,13 +81,13 @@ impl RequestContext<'_> {
         let invalid = |reason: String| invalid_schema(Invalid(reason));
         let context = subject::context_of(subject);
         let latest = versions.iter().rfind(|version| !version.is_deleted).map(|version| &version.content);
-        let mut members = self.members()?;
-        let own = Contract::requested(&mut members, "metadata", "ruleSet")?;
+        let mut members = self.body_members()?;
+        let sent_contract = Contract::from_request(&mut members, "metadata", "ruleSet")?;
         let mut format = members.take::<String>("schemaType").map_err(invalid)?.unwrap_or_default();
         let mut text = members.take::<String>("schema").map_err(invalid)?.unwrap_or_default();
         let mut references: Vec<Reference> = members.take("references").map_err(invalid)?.unwrap_or_default();
         if text.trim().is_empty() {
-            let (Some(latest), false) = (latest, own == Contract::default()) else {
+            let (Some(latest), false) = (latest, sent_contract == Contract::default()) else {
                 return Err(invalid("The field 'schema' is empty.".into()));
             };
             format = latest.format.to_string();
@@ -111,11 +111,12 @@ impl RequestContext<'_> {
         if normalizes {
             references.sort();
         }
-        let inherited = latest.map_or_else(|| own.clone(), |latest| own.or(&latest.contract));
+        let inherited =
+            latest.map_or_else(|| sent_contract.clone(), |latest| sent_contract.or(&latest.contract));
         Ok(Draft {
             context,
             contract: config.defaults.overridden_by(&inherited).overridden_by(&config.overrides),
-            sent: Arc::new(SchemaContent::new(format, text, references, own)),
+            sent: Arc::new(SchemaContent::new(format, text, references, sent_contract)),
             form: if normalizes { Form::Normalized } else { Form::Stored },
             id: members.take("id").map_err(invalid)?.filter(|id| *id >= 0),
             version: members.take("version").map_err(invalid)?.filter(|version| *version > 0),
@@ -147,17 +148,17 @@ impl RequestContext<'_> {
         let mut candidates = visible(subject, versions, self.query.deleted)?;
         candidates.sort_by_key(|version| version.is_deleted);
         let draft = self.draft(subject, versions, &self.config(subject))?;
-        let found = self.find(&draft, candidates)?;
+        let found = self.find_equal_version(&draft, candidates)?;
         let not_found =
             || Code::SchemaNotFound.with_message(&format!("Schema not found in subject '{subject}'."));
-        Ok(self.show(found.ok_or_else(not_found)?, ResponseFormat::Object))
+        Ok(self.render(found.ok_or_else(not_found)?, ResponseFormat::Object))
     }
 
     /// Returns the first candidate that has the same schema as the draft.
     ///
     /// A stored text may have been formatted by another registry implementation. If no text matches exactly,
     /// the candidates are therefore parsed, printed in our own format, and compared in that form.
-    pub(super) fn find<'v>(
+    pub(super) fn find_equal_version<'v>(
         &self,
         draft: &Draft<'_>,
         mut candidates: Vec<&'v Arc<Version>>,
@@ -182,11 +183,12 @@ impl RequestContext<'_> {
         if let Some(found) = with_text(&printed) {
             return Ok(Some(found));
         }
-        let wanted = fingerprint(&printed);
+        let draft_fingerprint = fingerprint(&printed);
         for version in candidates {
-            let Some(prints) = self.fingerprints(version)? else { continue };
-            let print = if draft.form == Form::Stored { prints.stored } else { prints.normalized };
-            if print == wanted
+            let Some(fingerprints) = self.fingerprints(version)? else { continue };
+            let version_fingerprint =
+                if draft.form == Form::Stored { fingerprints.stored } else { fingerprints.normalized };
+            if version_fingerprint == draft_fingerprint
                 && self.parse_in_search(version)?.is_some_and(|it| it.print(draft.form) == printed)
             {
                 return Ok(Some(version));
@@ -198,18 +200,18 @@ impl RequestContext<'_> {
     /// Returns the hashes of a version's printed forms, computing them on first use. `None` if the version
     /// cannot be parsed.
     fn fingerprints(&self, version: &Version) -> ApiResult<Option<Fingerprints>> {
-        if let Some(known) = version.fingerprints.get() {
-            return Ok(*known);
+        if let Some(cached) = version.fingerprints.get() {
+            return Ok(*cached);
         }
-        let prints = self.parse_in_search(version)?.map(|parsed| Fingerprints {
+        let fingerprints = self.parse_in_search(version)?.map(|parsed| Fingerprints {
             stored: fingerprint(&parsed.print(Form::Stored)),
             normalized: fingerprint(&parsed.print(Form::Normalized)),
         });
         // Do not cache a failure that may be due to a missing reference, which could still be imported.
-        if prints.is_some() || version.content.references.is_empty() {
-            version.fingerprints.get_or_init(|| prints);
+        if fingerprints.is_some() || version.content.references.is_empty() {
+            version.fingerprints.get_or_init(|| fingerprints);
         }
-        Ok(prints)
+        Ok(fingerprints)
     }
 
     /// Parses a candidate, or returns `None` if it cannot be parsed. Fails when the work limit is reached;

@@ -26,26 +26,30 @@ fn not_found(name: &dyn std::fmt::Display) -> Response {
 
 /// Returns the version of `subject` that has this id, preferring one that is not soft-deleted.
 fn version_of_subject_with_id(state: &State, subject: &str, id: i32) -> Option<Arc<Version>> {
-    let users = state.versions.context(subject::context_of(subject))?.versions_with_id(id, subject);
-    let own = users.take_while(|user| *user.subject == *subject).take(MAX_FAST_PATH_VERSIONS);
-    own.min_by_key(|user| user.is_deleted).cloned()
+    let versions = state.versions.context(subject::context_of(subject))?.versions_with_id(id, subject);
+    let own = versions.take_while(|version| *version.subject == *subject).take(MAX_FAST_PATH_VERSIONS);
+    own.min_by_key(|version| version.is_deleted).cloned()
 }
 
 /// Returns at most `max` versions that have this GUID.
 fn versions_with_guid(state: &State, guid: Guid, max: usize) -> Vec<Arc<Version>> {
-    let users = state
+    let versions = state
         .versions
         .ids_with_guid(guid)
         .flat_map(|(context, id)| state.versions.versions_with_id(context, id));
-    users.take(max).filter(|user| user.content.guid == guid).cloned().collect()
+    versions.take(max).filter(|version| version.content.guid == guid).cloned().collect()
 }
 
 impl RequestContext<'_> {
     /// Serves a lookup on the fast path, which neither catches up with the log nor parses a schema. Returns
     /// `None` if the lookup must take the slow path.
-    pub(super) fn schema_quickly(&self, wanted: SchemaSelector, shape: ResponseFormat) -> Option<String> {
+    pub(super) fn schema_on_fast_path(
+        &self,
+        selector: SchemaSelector,
+        response_format: ResponseFormat,
+    ) -> Option<String> {
         let state = self.registry.state();
-        let mut users = match wanted {
+        let mut versions = match selector {
             SchemaSelector::Guid(guid) => versions_with_guid(&state, guid, MAX_FAST_PATH_VERSIONS),
             SchemaSelector::Id(id) => {
                 match (
@@ -66,43 +70,50 @@ impl RequestContext<'_> {
             }
         };
         drop(state);
-        users.sort_by_key(|user| user.is_deleted);
-        let version = users.iter().find(|user| self.may_read(&user.subject))?;
-        let is_light = version.content.bytes() <= MAX_FAST_PATH_BYTES && self.other_form(version).is_none();
-        is_light.then(|| self.show(version, shape))
+        versions.sort_by_key(|user| user.is_deleted);
+        let version = versions.iter().find(|user| self.may_read(&user.subject))?;
+        let is_light =
+            version.content.bytes() <= MAX_FAST_PATH_BYTES && self.requested_form(version).is_none();
+        is_light.then(|| self.render(version, response_format))
     }
 
-    pub(super) fn schema(&self, wanted: SchemaSelector, shape: ResponseFormat) -> ApiResult<String> {
-        let version = match wanted {
+    pub(super) fn schema(
+        &self,
+        selector: SchemaSelector,
+        response_format: ResponseFormat,
+    ) -> ApiResult<String> {
+        let version = match selector {
             SchemaSelector::Id(id) => self.find_id(id)?,
             SchemaSelector::Guid(guid) => {
-                let users = versions_with_guid(&self.registry.state(), guid, usize::MAX);
-                self.first_readable(users).ok_or_else(|| not_found(&guid))?
+                let versions = versions_with_guid(&self.registry.state(), guid, usize::MAX);
+                self.first_readable(versions).ok_or_else(|| not_found(&guid))?
             }
         };
-        Ok(self.show(&version, shape))
+        Ok(self.render(&version, response_format))
     }
 
     pub(super) fn subjects_of_id(&self, id: i32) -> ApiResult<String> {
-        let mut users = self.listed_versions(id)?;
-        users.dedup_by(|a, b| a.subject == b.subject);
-        Ok(array(self.query.page(users).map(|user| quoted(&user.subject))))
+        let mut versions = self.listed_versions(id)?;
+        versions.dedup_by(|a, b| a.subject == b.subject);
+        Ok(array(self.query.page(versions).map(|version| quoted(&version.subject))))
     }
 
     pub(super) fn versions_of_id(&self, id: i32) -> ApiResult<String> {
-        let users = self.query.page(self.listed_versions(id)?);
-        Ok(array(users.map(|it| Object::new().text("subject", &it.subject).raw("version", &it.number).end())))
+        let versions = self.query.page(self.listed_versions(id)?);
+        Ok(array(
+            versions.map(|it| Object::new().text("subject", &it.subject).raw("version", &it.number).end()),
+        ))
     }
 
     pub(super) fn ids_of_guid(&self, guid: Guid) -> ApiResult<String> {
-        let mut users = versions_with_guid(&self.registry.state(), guid, usize::MAX);
-        users.retain(|user| self.may_read(&user.subject));
-        users.dedup_by(|a, b| a.id == b.id && a.context() == b.context());
-        if users.is_empty() {
+        let mut versions = versions_with_guid(&self.registry.state(), guid, usize::MAX);
+        versions.retain(|version| self.may_read(&version.subject));
+        versions.dedup_by(|a, b| a.id == b.id && a.context() == b.context());
+        if versions.is_empty() {
             return Err(not_found(&guid));
         }
-        let users = self.query.page(users);
-        Ok(array(users.map(|it| Object::new().text("context", it.context()).raw("id", &it.id).end())))
+        let versions = self.query.page(versions);
+        Ok(array(versions.map(|it| Object::new().text("context", it.context()).raw("id", &it.id).end())))
     }
 
     /// Returns a version that has this id and that the user may read.
@@ -124,7 +135,7 @@ impl RequestContext<'_> {
         drop(state);
         // An id found in another context must not fall back to the default context, where it identifies a
         // different schema.
-        let context = own.first().map_or(context, |user| user.context()).to_owned();
+        let context = own.first().map_or(context, |version| version.context()).to_owned();
         let found =
             self.first_readable(own).or_else(|| self.first_readable(self.versions_with_id(&context, id)));
         found.ok_or_else(|| not_found(&id))
@@ -136,16 +147,17 @@ impl RequestContext<'_> {
 
     /// Returns the versions with this id that the query selects and the user may read.
     fn listed_versions(&self, id: i32) -> ApiResult<Vec<Arc<Version>>> {
-        let mut users = self.versions_with_id(self.find_id(id)?.context(), id);
-        users.retain(|user| self.query.lists(user.is_deleted) && self.may_read(&user.subject));
-        Ok(users)
+        let mut versions = self.versions_with_id(self.find_id(id)?.context(), id);
+        versions
+            .retain(|version| self.query.should_list(version.is_deleted) && self.may_read(&version.subject));
+        Ok(versions)
     }
 
     /// Returns a version whose subject the user may read, preferring a live one. If there is none, returns
     /// one that is referenced by a schema that the user may read.
-    fn first_readable(&self, mut users: Vec<Arc<Version>>) -> Option<Arc<Version>> {
-        users.sort_by_key(|user| user.is_deleted);
-        let direct = users.iter().find(|user| self.may_read(&user.subject));
-        direct.or_else(|| users.iter().find(|user| self.may_read_version(user))).cloned()
+    fn first_readable(&self, mut versions: Vec<Arc<Version>>) -> Option<Arc<Version>> {
+        versions.sort_by_key(|version| version.is_deleted);
+        let direct = versions.iter().find(|version| self.may_read(&version.subject));
+        direct.or_else(|| versions.iter().find(|version| self.may_read_version(version))).cloned()
     }
 }

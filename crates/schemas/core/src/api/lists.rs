@@ -20,7 +20,7 @@ const SUBJECTS_PER_LOCK: usize = 256;
 const MAX_LIST_BYTES: usize = 32 << 20;
 
 /// Selects versions of one subject, and appends them to the result.
-type VersionSelector<'a> = &'a dyn Fn(&[Arc<Version>], &mut Vec<Arc<Version>>);
+type PickVersions<'a> = &'a dyn Fn(&[Arc<Version>], &mut Vec<Arc<Version>>);
 
 /// Returns the newest live version, or else the newest one.
 fn latest(versions: &[Arc<Version>]) -> Option<Arc<Version>> {
@@ -29,17 +29,19 @@ fn latest(versions: &[Arc<Version>]) -> Option<Arc<Version>> {
 
 impl RequestContext<'_> {
     pub(super) fn list_subjects(&self) -> String {
-        let latest = self.scan(&self.query.subject_prefix, &|versions, found| found.extend(latest(versions)));
-        let listed = latest.filter(|version| self.query.lists(version.is_deleted));
+        let latest =
+            self.scan(&self.query.subject_prefix, &|versions, selected| selected.extend(latest(versions)));
+        let listed = latest.filter(|version| self.query.should_list(version.is_deleted));
         array(self.query.page(listed).map(|version| quoted(&version.subject)))
     }
 
     pub(super) fn list_schemas(&self) -> ApiResult<String> {
-        let pick: VersionSelector<'_> = match self.query.latest_only {
-            true => &|versions, found| found.extend(latest(versions)),
-            false => &|versions, found| found.extend_from_slice(versions),
+        let pick: PickVersions<'_> = match self.query.latest_only {
+            true => &|versions, selected| selected.extend(latest(versions)),
+            false => &|versions, selected| selected.extend_from_slice(versions),
         };
-        let listed = self.scan(&self.query.subject_prefix, pick).filter(|it| self.query.lists(it.is_deleted));
+        let listed =
+            self.scan(&self.query.subject_prefix, pick).filter(|it| self.query.should_list(it.is_deleted));
         // The list can be larger than the state, which stores a schema only once however many versions share
         // it.
         let max = MAX_LIST_BYTES.min(self.registry.settings.max_state_bytes.saturating_mul(2));
@@ -53,7 +55,7 @@ impl RequestContext<'_> {
             if body.len() > 1 {
                 body.push(',');
             }
-            body += &version.shown(&version.content.text).end();
+            body += &version.read_response(&version.content.text).end();
         }
         Ok(body + "]")
     }
@@ -69,7 +71,7 @@ impl RequestContext<'_> {
             .filter(|(name, context)| !context.is_empty() || state.value(Kind::Context, name).is_some());
         let mut names: BTreeSet<_> = existing.map(|(name, _)| name.clone()).collect();
         drop(state);
-        if !self.rights.allows(Operation::Describe, Resource::Cluster) {
+        if !self.permissions.allows(Operation::Describe, Resource::Cluster) {
             names.retain(|name| self.latest_in(&subject::join(name, "")).next().is_some());
         }
         names.insert(DEFAULT_CONTEXT.into());
@@ -78,27 +80,24 @@ impl RequestContext<'_> {
     }
 
     fn latest_in<'s>(&'s self, prefix: &'s str) -> impl Iterator<Item = Arc<Version>> {
-        self.scan(prefix, &|versions, found| found.extend(latest(versions)))
+        self.scan(prefix, &|versions, selected| selected.extend(latest(versions)))
     }
 
     /// True if any subject that begins with `prefix` has a live version, regardless of the user's
     /// permissions.
     pub(super) fn has_live_subject(&self, prefix: &str) -> bool {
-        self.scan_all(prefix, &|versions, found| found.extend(latest(versions))).any(|it| !it.is_deleted)
+        self.scan_all(prefix, &|versions, selected| selected.extend(latest(versions)))
+            .any(|it| !it.is_deleted)
     }
 
     /// Like `scan_all`, but leaves out the subjects that the user may not read.
-    fn scan<'s>(&'s self, prefix: &'s str, pick: VersionSelector<'s>) -> impl Iterator<Item = Arc<Version>> {
+    fn scan<'s>(&'s self, prefix: &'s str, pick: PickVersions<'s>) -> impl Iterator<Item = Arc<Version>> {
         self.scan_all(prefix, pick).filter(|version| self.may_read(&version.subject))
     }
 
     /// Returns the versions that `pick` selects from the subjects that begin with `prefix`, ordered by
     /// subject.
-    fn scan_all<'s>(
-        &'s self,
-        prefix: &'s str,
-        pick: VersionSelector<'s>,
-    ) -> impl Iterator<Item = Arc<Version>> {
+    fn scan_all<'s>(&'s self, prefix: &'s str, pick: PickVersions<'s>) -> impl Iterator<Item = Arc<Version>> {
         let in_any_context = prefix.strip_prefix(ANY_CONTEXT);
         let start = if in_any_context.is_some() { "" } else { prefix };
         let matches = move |subject: &str| match in_any_context {
@@ -106,21 +105,21 @@ impl RequestContext<'_> {
             None => subject::context_of(subject) == subject::context_of(prefix),
         };
         let mut last: Option<Arc<str>> = None;
-        let look = move || {
+        let next_chunk = move || {
             let state = self.registry.state();
             let after = last.take();
             let subjects =
                 state.versions.subjects(after.as_deref().map_or(Bound::Included(start), Bound::Excluded));
-            let mut found = Vec::new();
+            let mut selected = Vec::new();
             for (name, versions) in subjects.take(SUBJECTS_PER_LOCK).take_while(|it| it.0.starts_with(start))
             {
                 last = Some(name.clone());
                 if matches(name) {
-                    pick(versions, &mut found);
+                    pick(versions, &mut selected);
                 }
             }
-            last.is_some().then_some(found)
+            last.is_some().then_some(selected)
         };
-        std::iter::from_fn(look).fuse().flatten()
+        std::iter::from_fn(next_chunk).fuse().flatten()
     }
 }

@@ -33,8 +33,8 @@ struct Walk {
     path: Vec<Arc<Version>>,
     /// The reference names seen so far. If a name is used for two different versions, the first one wins.
     names: BTreeSet<String>,
-    found: Vec<(String, Arc<SchemaContent>)>,
-    references: usize,
+    resolved: Vec<(String, Arc<SchemaContent>)>,
+    reference_count: usize,
     bytes: usize,
 }
 
@@ -92,7 +92,7 @@ impl RequestContext<'_> {
     /// Collects a schema and everything it references, and charges their size to the request's work.
     pub(super) fn source(&self, context: &str, content: &Arc<SchemaContent>) -> Result<Source, Invalid> {
         let (source, bytes) = self.registry.source(context, content);
-        if !self.work.may_begin(bytes) {
+        if !self.work.try_charge_operation(bytes) {
             return Err(Invalid("The request needs too much work.".into()));
         }
         source
@@ -110,7 +110,7 @@ impl Registry {
         let mut walk = Walk::default();
         let walked = self.walk(context, content, &mut walk);
         (
-            walked.map(|()| Source { content: content.clone(), references: walk.found }),
+            walked.map(|()| Source { content: content.clone(), references: walk.resolved }),
             content.bytes() + walk.bytes,
         )
     }
@@ -130,8 +130,8 @@ impl Registry {
     fn walk(&self, context: &str, content: &SchemaContent, walk: &mut Walk) -> Result<(), Invalid> {
         let exceeded = |limit: String| Err(Invalid(format!("The references exceed the limit of {limit}.")));
         for reference in &content.references {
-            walk.references += 1;
-            if walk.references > MAX_REFERENCES {
+            walk.reference_count += 1;
+            if walk.reference_count > MAX_REFERENCES {
                 return exceeded(format!("{MAX_REFERENCES} direct and indirect ones"));
             }
             let target = self.target(context, reference)?;
@@ -154,7 +154,7 @@ impl Registry {
             walk.path.push(target.clone());
             self.walk(target.context(), &target.content, walk)?;
             walk.path.pop();
-            walk.found.push((reference.name.clone(), target.content.clone()));
+            walk.resolved.push((reference.name.clone(), target.content.clone()));
         }
         Ok(())
     }

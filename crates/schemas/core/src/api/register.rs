@@ -45,8 +45,8 @@ impl RequestContext<'_> {
     ) -> ApiResult<Decision> {
         let config = self.config(subject);
         let mut draft = self.draft(subject, versions, &config)?;
-        let imports = self.mode(subject) == IMPORT;
-        if imports && draft.id.is_some() {
+        let is_import_mode = self.mode(subject) == IMPORT;
+        if is_import_mode && draft.id.is_some() {
             // An import copies a version unchanged, regardless of the config and of earlier versions.
             draft = self.draft(subject, &[], &Config::default())?;
         } else {
@@ -59,15 +59,15 @@ impl RequestContext<'_> {
         });
         // Registering an existing schema succeeds in every mode, because serializers do it whenever they
         // start.
-        if let Some(known) = self.find(&draft, candidates.collect())? {
-            return Ok(respond(known.registered()));
+        if let Some(existing) = self.find_equal_version(&draft, candidates.collect())? {
+            return Ok(respond(existing.registration_response()));
         }
         if subject::is_context_or_global(subject) {
             return Err(Code::InvalidSubject.with_message("The subject's name is empty."));
         }
         subject::check_scope(subject)?;
         self.check_writable(subject)?;
-        Ok(Decision::Append(match (imports, draft.id) {
+        Ok(Decision::Append(match (is_import_mode, draft.id) {
             (false, None) => self.add(subject, versions, &draft, &config, reservations)?,
             (true, Some(id)) => self.import(subject, versions, &draft, id, reservations)?,
             (false, Some(_)) => {
@@ -92,14 +92,14 @@ impl RequestContext<'_> {
         config: &Config,
         reservations: &IdReservations,
     ) -> ApiResult<Append> {
-        if let Some(check) = config.missing_check() {
+        if let Some(check) = config.unsupported_check() {
             return Err(not_permitted(&format!(
                 "The config of subject '{subject}' has the check '{check}', which this registry lacks. \
                  Set it to false."
             )));
         }
         let number = next_number(versions)?;
-        if draft.version.is_some_and(|wanted| wanted != number) {
+        if draft.version.is_some_and(|requested| requested != number) {
             let message =
                 format!("The next version of '{subject}' is {number}. Only IMPORT mode takes another.");
             return Err(Code::InvalidSchema.with_message(&message));
@@ -137,12 +137,12 @@ impl RequestContext<'_> {
     ) -> ApiResult<i32> {
         let state = self.registry.state();
         let mut ids =
-            state.versions.ids_with_guid(content.guid).filter(|place| **place.0 == *context).map(|it| it.1);
-        let known = ids.find(|id| {
+            state.versions.ids_with_guid(content.guid).filter(|entry| **entry.0 == *context).map(|it| it.1);
+        let existing_id = ids.find(|id| {
             state.versions.versions_with_id(context, *id).next().is_some_and(|it| *it.content == *content)
         });
-        let known = known.or_else(|| state.reserved_id(reservations, context, content));
-        known.or_else(|| state.versions.highest_id(context).checked_add(1)).ok_or_else(|| {
+        let existing_id = existing_id.or_else(|| state.reserved_id(reservations, context, content));
+        existing_id.or_else(|| state.versions.highest_id(context).checked_add(1)).ok_or_else(|| {
             not_permitted(&format!("The context '{context}' has no id left. Use another one."))
         })
     }
@@ -166,7 +166,7 @@ impl RequestContext<'_> {
         }
         let holder = self.registry.state().versions.versions_with_id(draft.context, id).next().cloned();
         let content = match &holder {
-            Some(holder) if self.find(draft, vec![holder])?.is_some() => holder.content.clone(),
+            Some(holder) if self.find_equal_version(draft, vec![holder])?.is_some() => holder.content.clone(),
             Some(_) => return Err(not_permitted(&format!("The id {id} belongs to another schema."))),
             None if self.registry.state().versions.may_be_retired(draft.context, id) => {
                 return Err(not_permitted(&format!(
@@ -210,13 +210,13 @@ impl RequestContext<'_> {
         let mut records = Vec::new();
         let state = self.registry.state();
         let is_new = context != DEFAULT_CONTEXT && state.versions.context(context).is_none();
-        let noted = reservation::contexts(reservations).filter(|other| *other != context).count();
-        if is_new && state.versions.contexts().len().max(noted) >= MAX_CONTEXTS {
+        let reserved_contexts = reservation::contexts(reservations).filter(|other| *other != context).count();
+        if is_new && state.versions.contexts().len().max(reserved_contexts) >= MAX_CONTEXTS {
             return Err(not_permitted(&format!(
                 "The registry has {MAX_CONTEXTS} contexts. Use one of them."
             )));
         }
-        let note = match state.reserve(reservations, context, *id, &version.content) {
+        let reservation_write = match state.reserve(reservations, context, *id, &version.content) {
             Ok(new) => new.map(|new| reservation::write(reservations, context, new)).transpose()?,
             Err(skip) => return Ok(*skip),
         };
@@ -228,7 +228,7 @@ impl RequestContext<'_> {
         records.push(version.record(false));
         self.check_capacity(&records)?;
         let audit = format!("{verb} version {number} of subject {subject:?} with id {id}");
-        let append = self.append(records, Some(Response::ok(version.registered())), audit)?;
-        Ok(Append { reservations: Vec::from_iter(note), ..append })
+        let append = self.append(records, Some(Response::ok(version.registration_response())), audit)?;
+        Ok(Append { reservations: Vec::from_iter(reservation_write), ..append })
     }
 }

@@ -35,7 +35,7 @@ fn mode_body(mode: &str) -> String {
 impl RequestContext<'_> {
     pub(super) fn own_config(&self, scope: &str) -> Option<Config> {
         let value = self.registry.state().value(Kind::Config, scope)?;
-        Some(Config::stored(&value))
+        Some(Config::from_record(&value))
     }
 
     /// Returns the effective config. Each setting is inherited separately, except for the alias, which is
@@ -69,10 +69,10 @@ impl RequestContext<'_> {
         match self.mode(scope).as_str() {
             READWRITE | IMPORT => Ok(()),
             mode => {
-                let place =
+                let scope_name =
                     if scope.is_empty() { "The registry".into() } else { format!("Subject '{scope}'") };
                 Err(Code::NotPermitted
-                    .with_message(&format!("{place} is in {mode:.40} mode. Set READWRITE first.")))
+                    .with_message(&format!("{scope_name} is in {mode:.40} mode. Set READWRITE first.")))
             }
         }
     }
@@ -80,7 +80,7 @@ impl RequestContext<'_> {
     /// Checks that the user may read a scope's settings. Everyone may read the global settings, because they
     /// are visible as the defaults of any subject.
     fn require_reading(&self, scope: &str) -> ApiResult<()> {
-        let on_cluster = |operation| self.rights.allows(operation, Resource::Cluster);
+        let on_cluster = |operation| self.permissions.allows(operation, Resource::Cluster);
         match scope {
             "" | ALL_CONTEXTS => Ok(()),
             _ if subject::is_context_or_global(scope)
@@ -102,26 +102,26 @@ impl RequestContext<'_> {
 
     pub(super) fn get_config(&self, scope: &str) -> ApiResult<String> {
         self.require_reading(scope)?;
-        self.shown_config(scope, self.query.default_to_global)
+        self.config_response(scope, self.query.default_to_global)
     }
 
     /// Returns the response body with a scope's config: the effective one if `inherits` is true or the scope
     /// is the registry, and otherwise the scope's own, which must exist.
-    fn shown_config(&self, scope: &str, inherits: bool) -> ApiResult<String> {
+    fn config_response(&self, scope: &str, inherits: bool) -> ApiResult<String> {
         let effective = self.config(scope);
-        let shown = match self.own_config(scope) {
+        let config = match self.own_config(scope) {
             _ if inherits || scope.is_empty() => effective.clone(),
             Some(own) => own,
             None => return Err(no_own(Code::NoOwnConfig, "config", scope)),
         };
-        Ok(shown.with_level_of(&effective).write(Object::new(), "compatibilityLevel").end())
+        Ok(config.with_level_of(&effective).write(Object::new(), "compatibilityLevel").end())
     }
 
     /// Updates the settings that the request contains, and keeps the others.
     pub(super) fn put_config(&self, scope: &str) -> ApiResult<Decision> {
         self.require_altering(scope)?;
         subject::check_scope(scope)?;
-        let requested = Config::requested(self.members()?)?;
+        let requested = Config::from_request(self.body_members()?)?;
         if let Some(alias) = requested.alias.as_deref().filter(|alias| !alias.is_empty()) {
             let target = subject::qualify(subject::context_of(scope), alias);
             if subject::is_context_or_global(scope) || subject::is_context_or_global(&target) {
@@ -144,17 +144,17 @@ impl RequestContext<'_> {
 
     pub(super) fn delete_config(&self, scope: &str) -> ApiResult<Decision> {
         self.require_altering(scope)?;
-        let body = self.shown_config(scope, false)?;
+        let body = self.config_response(scope, false)?;
         self.check_writable(scope)?;
         self.reset(&Key::new(Kind::Config, scope), body, format!("delete the config of {}", describe(scope)))
     }
 
     pub(super) fn get_mode(&self, scope: &str) -> ApiResult<String> {
         self.require_reading(scope)?;
-        self.shown_mode(scope, self.query.default_to_global)
+        self.mode_response(scope, self.query.default_to_global)
     }
 
-    fn shown_mode(&self, scope: &str, inherits: bool) -> ApiResult<String> {
+    fn mode_response(&self, scope: &str, inherits: bool) -> ApiResult<String> {
         let effective = self.mode(scope);
         match self.own_mode(scope) {
             None if !inherits && !scope.is_empty() => Err(no_own(Code::NoOwnMode, "mode", scope)),
@@ -165,7 +165,7 @@ impl RequestContext<'_> {
     pub(super) fn put_mode(&self, scope: &str) -> ApiResult<Decision> {
         self.require_altering(scope)?;
         subject::check_scope(scope)?;
-        let word = self.members()?.take::<String>("mode").ok().flatten();
+        let word = self.body_members()?.take::<String>("mode").ok().flatten();
         let Some(mode) = word.and_then(|word| one_of(&MODES, &word)) else {
             return Err(
                 Code::InvalidMode.with_message(&format!("Invalid mode. Use one of {}.", MODES.join(", ")))
@@ -192,7 +192,7 @@ impl RequestContext<'_> {
 
     pub(super) fn delete_mode(&self, scope: &str) -> ApiResult<Decision> {
         self.require_altering(scope)?;
-        let body = self.shown_mode(scope, false)?;
+        let body = self.mode_response(scope, false)?;
         self.reset(&Key::new(Kind::Mode, scope), body, format!("delete the mode of {}", describe(scope)))
     }
 

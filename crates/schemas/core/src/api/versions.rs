@@ -33,11 +33,11 @@ pub(super) fn visible<'a>(
 pub(super) fn select<'a>(
     subject: &str,
     versions: &'a [Arc<Version>],
-    which: VersionSelector,
+    selector: VersionSelector,
     with_deleted: bool,
 ) -> ApiResult<&'a Arc<Version>> {
     let visible = visible(subject, versions, with_deleted)?;
-    match which {
+    match selector {
         // A soft-deleted version is the latest one only if no version is live.
         VersionSelector::Latest => {
             Ok(visible.iter().find(|version| !version.is_deleted).unwrap_or(&visible[0]))
@@ -54,36 +54,37 @@ pub(super) fn select<'a>(
 impl RequestContext<'_> {
     /// Returns the form requested with the `format` query parameter, if the version's schema type supports
     /// it.
-    pub(super) fn other_form(&self, version: &Version) -> Option<Form> {
+    pub(super) fn requested_form(&self, version: &Version) -> Option<Form> {
         self.query.format.filter(|form| {
             matches!((form, &*version.content.format), (Form::Serialized, PROTOBUF) | (Form::Resolved, AVRO))
         })
     }
 
     /// Renders a version as a response body. If the schema cannot be parsed, its stored text is returned.
-    pub(super) fn show(&self, version: &Version, shape: ResponseFormat) -> String {
-        let printed = self.other_form(version).and_then(|form| Some(self.parse(version).ok()?.print(form)));
+    pub(super) fn render(&self, version: &Version, response_format: ResponseFormat) -> String {
+        let printed =
+            self.requested_form(version).and_then(|form| Some(self.parse(version).ok()?.print(form)));
         let text = printed.map_or(Cow::Borrowed(&*version.content.text), Cow::Owned);
-        match shape {
+        match response_format {
             ResponseFormat::Text => text.into(),
             ResponseFormat::Object if self.query.fetch_max_id => {
                 let highest = self.registry.state().versions.highest_id(version.context());
-                version.shown(&text).raw("maxId", &highest).end()
+                version.read_response(&text).raw("maxId", &highest).end()
             }
-            ResponseFormat::Object => version.shown(&text).end(),
+            ResponseFormat::Object => version.read_response(&text).end(),
         }
     }
 
     pub(super) fn list_versions(&self, subject: &str, versions: &[Arc<Version>]) -> ApiResult<String> {
-        let visible = visible(subject, versions, self.query.lists(true))?;
-        let listed = visible.iter().rev().filter(|version| self.query.lists(version.is_deleted));
+        let visible = visible(subject, versions, self.query.should_list(true))?;
+        let listed = visible.iter().rev().filter(|version| self.query.should_list(version.is_deleted));
         Ok(array(self.query.page(listed).map(|version| version.number.to_string())))
     }
 
     pub(super) fn referenced_by(&self, version: &Version) -> String {
         let referrers: Vec<_> = self.registry.state().versions.referrers(version).cloned().collect();
         let listed =
-            referrers.iter().filter(|it| self.query.lists(it.is_deleted) && self.may_read(&it.subject));
+            referrers.iter().filter(|it| self.query.should_list(it.is_deleted) && self.may_read(&it.subject));
         let ids: BTreeSet<_> = listed.map(|referrer| referrer.id).collect();
         array(self.query.page(ids).map(|id| id.to_string()))
     }
@@ -93,16 +94,19 @@ impl RequestContext<'_> {
         if self.query.keys.len() != self.query.values.len() {
             return Err(Code::BadRequest.with_message("Each parameter 'key' needs one parameter 'value'."));
         }
-        let wanted: BTreeSet<_> = self.query.keys.iter().zip(&self.query.values).collect();
+        let required_properties: BTreeSet<_> = self.query.keys.iter().zip(&self.query.values).collect();
         for version in visible(subject, versions, self.query.deleted)? {
-            if !self.work.may_scan(version.content.contract.bytes()) {
+            if !self.work.try_charge_bytes(version.content.contract.bytes()) {
                 return Err(
                     Code::TooLarge.with_message("The subject has too much metadata. Delete old versions.")
                 );
             }
             let properties = version.content.contract.properties();
-            if wanted.iter().all(|(key, value)| properties.get(*key).is_some_and(|found| found == *value)) {
-                return Ok(self.show(version, ResponseFormat::Object));
+            if required_properties
+                .iter()
+                .all(|(key, value)| properties.get(*key).is_some_and(|found| found == *value))
+            {
+                return Ok(self.render(version, ResponseFormat::Object));
             }
         }
         Err(Code::SchemaNotFound

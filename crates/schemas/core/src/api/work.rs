@@ -24,12 +24,12 @@ pub(super) struct WorkBudget {
 impl WorkBudget {
     /// Charges a parse or a comparison before it begins. Returns true if the request is still within its
     /// limits.
-    pub(super) fn may_begin(&self, bytes: usize) -> bool {
-        self.may_scan(bytes.max(MIN_WORK_BYTES))
+    pub(super) fn try_charge_operation(&self, bytes: usize) -> bool {
+        self.try_charge_bytes(bytes.max(MIN_WORK_BYTES))
     }
 
     /// Charges bytes that are only scanned once. Returns true if the request is still within its limits.
-    pub(super) fn may_scan(&self, bytes: usize) -> bool {
+    pub(super) fn try_charge_bytes(&self, bytes: usize) -> bool {
         self.bytes.set(self.bytes.get().saturating_add(bytes));
         !self.is_exhausted()
     }

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{Record, key::Key};
 
 /// Estimated memory overhead of one encoding, excluding the key's name and bytes.
-const SPELLING_BYTES: usize = 400;
+const ENCODING_BYTES: usize = 400;
 
 /// The encodings of each key. Nearly all versions have only Ottla's own encoding, which is left implicit to
 /// save memory.
 #[derive(Debug, Default)]
 pub(super) struct KeyEncodings {
-    known: BTreeMap<Key, BTreeSet<Box<[u8]>>>,
+    by_key: BTreeMap<Key, BTreeSet<Box<[u8]>>>,
     /// Keys that were deleted, but still have a value in the log under some encoding.
     needs_tombstones: BTreeSet<Key>,
     bytes: usize,
@@ -24,7 +24,7 @@ pub(super) struct KeyEncodings {
 impl KeyEncodings {
     /// Stores the implicit encoding of a version explicitly, before that version is replaced or removed.
     pub(super) fn make_explicit(&mut self, key: &Key) {
-        if !self.known.contains_key(key) {
+        if !self.by_key.contains_key(key) {
             self.insert(key.clone(), &key.bytes());
         }
     }
@@ -33,7 +33,7 @@ impl KeyEncodings {
     /// case its encoding may stay implicit.
     pub(super) fn add(&mut self, key: Key, bytes: &[u8], has_version: bool) {
         self.needs_tombstones.remove(&key);
-        let is_alone = self.known.get(&key).is_none_or(|all| all.len() == 1 && all.contains(bytes));
+        let is_alone = self.by_key.get(&key).is_none_or(|all| all.len() == 1 && all.contains(bytes));
         if has_version && is_alone && bytes == key.bytes() {
             self.forget(&key, bytes);
         } else {
@@ -49,7 +49,7 @@ impl KeyEncodings {
 
     /// Marks a key as deleted, so that its remaining encodings get tombstones.
     pub(super) fn mark_deleted(&mut self, key: Key) {
-        if self.known.contains_key(&key) {
+        if self.by_key.contains_key(&key) {
             self.needs_tombstones.insert(key);
         } else {
             self.needs_tombstones.remove(&key);
@@ -59,7 +59,7 @@ impl KeyEncodings {
     /// Returns a tombstone for each encoding of a key. `has_version` tells whether the key may have an
     /// implicit one.
     pub(super) fn tombstones(&self, key: &Key, has_version: bool) -> Vec<Record> {
-        match self.known.get(key) {
+        match self.by_key.get(key) {
             Some(all) => all.iter().map(|bytes| tombstone(bytes)).collect(),
             None if has_version => vec![tombstone(&key.bytes())],
             None => Vec::new(),
@@ -70,7 +70,7 @@ impl KeyEncodings {
     pub(super) fn missing_tombstones(&self) -> impl Iterator<Item = Record> {
         self.needs_tombstones
             .iter()
-            .filter_map(|key| self.known.get(key))
+            .filter_map(|key| self.by_key.get(key))
             .flatten()
             .map(|bytes| tombstone(bytes))
     }
@@ -80,19 +80,19 @@ impl KeyEncodings {
     }
 
     fn insert(&mut self, key: Key, bytes: &[u8]) {
-        let size = SPELLING_BYTES + key.name.len() + bytes.len();
-        if self.known.entry(key).or_default().insert(bytes.into()) {
+        let size = ENCODING_BYTES + key.name.len() + bytes.len();
+        if self.by_key.entry(key).or_default().insert(bytes.into()) {
             self.bytes += size;
         }
     }
 
     fn forget(&mut self, key: &Key, bytes: &[u8]) {
-        let Some(all) = self.known.get_mut(key) else { return };
+        let Some(all) = self.by_key.get_mut(key) else { return };
         if all.remove(bytes) {
-            self.bytes -= SPELLING_BYTES + key.name.len() + bytes.len();
+            self.bytes -= ENCODING_BYTES + key.name.len() + bytes.len();
         }
         if all.is_empty() {
-            self.known.remove(key);
+            self.by_key.remove(key);
         }
     }
 }

@@ -29,26 +29,27 @@ enum ReservationStatus {
 impl State {
     /// Checks whether the topic has all ids that a context's reservation covers, by comparing the id marker,
     /// the number of ids above it, and the highest id.
-    fn compare(&self, context: &str, noted: &IdReservation) -> ReservationStatus {
-        let now = self.versions.context(context).map_or_else(IdReservation::default, |ids| IdReservation {
-            highest: ids.highest,
-            mark: ids.mark.max(0),
-            // An import may have the id 0.
-            count: ids.count_above(if ids.mark > 0 { ids.mark } else { -1 }),
-            ..IdReservation::default()
-        });
-        if now.mark > 0 && now.mark >= noted.highest {
-            return ReservationStatus::Complete(now);
+    fn compare(&self, context: &str, reserved: &IdReservation) -> ReservationStatus {
+        let in_topic =
+            self.versions.context(context).map_or_else(IdReservation::default, |ids| IdReservation {
+                highest: ids.highest,
+                mark: ids.marker_id.max(0),
+                // An import may have the id 0.
+                count: ids.count_above(if ids.marker_id > 0 { ids.marker_id } else { -1 }),
+                ..IdReservation::default()
+            });
+        if in_topic.mark > 0 && in_topic.mark >= reserved.highest {
+            return ReservationStatus::Complete(in_topic);
         }
         // A marker written after the reservation would be above all reserved ids, and every hard deletion of
         // an id above the marker writes a new one. So here, no missing id can be explained by a deletion.
-        let last = noted.last.as_ref().map(|(id, _)| *id);
+        let last = reserved.last.as_ref().map(|(id, _)| *id);
         let absent = last.filter(|id| self.versions.versions_with_id(context, *id).next().is_none());
-        let has_others = now.mark == noted.mark
-            && now.count + usize::from(absent.is_some()) >= noted.count
-            && now.highest.max(absent.unwrap_or(0)) >= noted.highest;
+        let has_others = in_topic.mark == reserved.mark
+            && in_topic.count + usize::from(absent.is_some()) >= reserved.count
+            && in_topic.highest.max(absent.unwrap_or(0)) >= reserved.highest;
         match (has_others, absent) {
-            (true, None) => ReservationStatus::Complete(now),
+            (true, None) => ReservationStatus::Complete(in_topic),
             (true, Some(_)) => ReservationStatus::LacksLast,
             (false, _) => ReservationStatus::Lost,
         }
@@ -61,10 +62,10 @@ impl State {
         context: &str,
         content: &SchemaContent,
     ) -> Option<i32> {
-        let noted = reservation::of(reservations, context);
+        let reserved = reservation::of(reservations, context);
         let (id, _) =
-            noted.last.as_ref().filter(|(_, schema)| *schema == reservation::fingerprint(content))?;
-        matches!(self.compare(context, &noted), ReservationStatus::LacksLast).then_some(*id)
+            reserved.last.as_ref().filter(|(_, schema)| *schema == reservation::fingerprint(content))?;
+        matches!(self.compare(context, &reserved), ReservationStatus::LacksLast).then_some(*id)
     }
 
     /// Returns the reservation, if any, that must be stored before a schema gets this id.
@@ -83,25 +84,30 @@ impl State {
         if is_stored || self.reserved_id(reservations, context, content) == Some(id) {
             return Ok(None);
         }
-        let noted = reservation::of(reservations, context);
-        let ReservationStatus::Complete(now) = self.compare(context, &noted) else {
-            let awaited_id = noted.last.as_ref().map(|(id, _)| *id);
-            return Err(Append { awaited_id, ..self.skip(context, &noted) }.into());
+        let reserved = reservation::of(reservations, context);
+        let ReservationStatus::Complete(in_topic) = self.compare(context, &reserved) else {
+            let awaited_id = reserved.last.as_ref().map(|(id, _)| *id);
+            return Err(Append { awaited_id, ..self.skip(context, &reserved) }.into());
         };
         let last = Some((id, reservation::fingerprint(content)));
-        Ok(Some(IdReservation { highest: now.highest.max(id), count: now.count + 1, last, ..now }))
+        Ok(Some(IdReservation {
+            highest: in_topic.highest.max(id),
+            count: in_topic.count + 1,
+            last,
+            ..in_topic
+        }))
     }
 
     /// Returns the append of an id marker above all reserved ids of a context.
-    fn skip(&self, context: &str, noted: &IdReservation) -> Append {
-        let id = self.versions.highest_id(context).max(noted.highest).saturating_add(1);
+    fn skip(&self, context: &str, reserved: &IdReservation) -> Append {
+        let id = self.versions.highest_id(context).max(reserved.highest).saturating_add(1);
         let warning = format!(
             "the topic has lost ids, or a write has failed. Ids were reserved up to {}. Register the \
              missing schemas again",
-            noted.highest
+            reserved.highest
         );
         let audit = format!("skip the ids of context {context:?} up to {id}");
-        Append { warnings: vec![warning], ..self.own_append(vec![id_marker_at(context, id)], audit) }
+        Append { warnings: vec![warning], ..self.maintenance_append(vec![id_marker_at(context, id)], audit) }
     }
 
     /// After a restore that the topic does not reflect yet, returns id markers that advance every context.
@@ -111,28 +117,29 @@ impl State {
         if skipped <= self.floor() {
             return None;
         }
-        let known = self.versions.contexts().keys().map(|name| &**name).filter(|name| *name != FLOOR_CONTEXT);
+        let topic_contexts =
+            self.versions.contexts().keys().map(|name| &**name).filter(|name| *name != FLOOR_CONTEXT);
         let contexts: BTreeSet<_> =
-            known.chain(reservation::contexts(reservations)).chain([DEFAULT_CONTEXT]).collect();
-        let marks = contexts.into_iter().map(|context| {
+            topic_contexts.chain(reservation::contexts(reservations)).chain([DEFAULT_CONTEXT]).collect();
+        let markers = contexts.into_iter().map(|context| {
             let highest =
                 self.versions.highest_id(context).max(reservation::of(reservations, context).highest);
             id_marker_at(context, highest.max(skipped).saturating_add(1))
         });
-        let records = marks.chain([id_marker_at(FLOOR_CONTEXT, skipped)]).collect();
+        let records = markers.chain([id_marker_at(FLOOR_CONTEXT, skipped)]).collect();
         let warning = "the cluster was restored, and its backup may lack the newest schemas".into();
         Some(Append {
             warnings: vec![warning],
-            ..self.own_append(records, format!("skip all ids up to {skipped} at least"))
+            ..self.maintenance_append(records, format!("skip all ids up to {skipped} at least"))
         })
     }
 
     /// Returns the id marker for the first context that has lost records.
     pub(super) fn skip_after_loss(&self, reservations: &IdReservations) -> Option<Append> {
         reservation::contexts(reservations).find_map(|context| {
-            let noted = reservation::of(reservations, context);
-            matches!(self.compare(context, &noted), ReservationStatus::Lost)
-                .then(|| self.skip(context, &noted))
+            let reserved = reservation::of(reservations, context);
+            matches!(self.compare(context, &reserved), ReservationStatus::Lost)
+                .then(|| self.skip(context, &reserved))
         })
     }
 
@@ -142,10 +149,11 @@ impl State {
         let contexts =
             self.versions.contexts().keys().filter(|context| reservation::has_reservation_key(context));
         let renewed = contexts.take(MAX_CONTEXTS + 1).filter_map(|context| {
-            let noted = reservation::of(reservations, context);
-            let ReservationStatus::Complete(now) = self.compare(context, &noted) else { return None };
-            let differs = (now.highest, now.mark, now.count) != (noted.highest, noted.mark, noted.count);
-            differs.then(|| reservation::write(reservations, context, now))
+            let reserved = reservation::of(reservations, context);
+            let ReservationStatus::Complete(in_topic) = self.compare(context, &reserved) else { return None };
+            let differs = (in_topic.highest, in_topic.mark, in_topic.count)
+                != (reserved.highest, reserved.mark, reserved.count);
+            differs.then(|| reservation::write(reservations, context, in_topic))
         });
         // `SKIPPED` is updated first, because each reservation copies it. With a lower value, the
         // reservations would appear to predate a restore.
@@ -155,11 +163,11 @@ impl State {
             renewed.collect::<Result<_, _>>().ok()?
         };
         (!reservations.is_empty())
-            .then(|| Append { reservations, ..self.own_append(Vec::new(), "reserve the ids".into()) })
+            .then(|| Append { reservations, ..self.maintenance_append(Vec::new(), "reserve the ids".into()) })
     }
 
     /// Returns the number of ids that the topic has skipped for restores.
     fn floor(&self) -> i32 {
-        self.versions.context(FLOOR_CONTEXT).map_or(0, |ids| ids.mark.max(0))
+        self.versions.context(FLOOR_CONTEXT).map_or(0, |ids| ids.marker_id.max(0))
     }
 }

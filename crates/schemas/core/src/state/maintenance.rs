@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use super::{MARK_VERSION, State};
+use super::{MARKER_VERSION, State};
 use crate::{
     Append, IdReservations, Record,
     append::first_batch,
@@ -21,11 +21,11 @@ use crate::{
     version::Version,
 };
 
-const MARK_SCHEMA: &str = r#"{"type":"record","name":"OttlaHighestId","fields":[]}"#;
+const MARKER_SCHEMA: &str = r#"{"type":"record","name":"OttlaHighestId","fields":[]}"#;
 
 impl State {
     /// Returns an id marker just above the highest id of a context.
-    pub(crate) fn mark(&self, context: &str) -> Record {
+    pub(crate) fn next_id_marker(&self, context: &str) -> Record {
         id_marker_at(context, self.versions.highest_id(context).saturating_add(1))
     }
 
@@ -41,23 +41,24 @@ impl State {
     fn complete_takeover(&self) -> Option<Append> {
         // A context needs a marker if no version has its highest id anymore, and no marker covers that id.
         let unmarked = self.versions.contexts().iter().filter(|(_, context)| {
-            context.highest > context.mark.max(0)
+            context.highest > context.marker_id.max(0)
                 && context.versions_with_id(context.highest, "").next().is_none()
         });
-        let marks = unmarked.map(|(name, _)| self.mark(name));
-        let records = first_batch(marks.chain(self.spellings.missing_tombstones()));
+        let markers = unmarked.map(|(name, _)| self.next_id_marker(name));
+        let records = first_batch(markers.chain(self.key_encodings.missing_tombstones()));
         let audit = "keep the highest ids and the deletions of another registry";
-        (!records.is_empty()).then(|| self.own_append(records, audit.into()))
+        (!records.is_empty()).then(|| self.maintenance_append(records, audit.into()))
     }
 
     /// Returns an append that the registry makes on its own initiative, and that therefore has no response.
-    pub(super) fn own_append(&self, records: Vec<Record>, audit: String) -> Append {
+    pub(super) fn maintenance_append(&self, records: Vec<Record>, audit: String) -> Append {
         Append { expected_offset: self.end_offset, records, audit, ..Append::default() }
     }
 }
 
 /// Returns the record of a context's id marker with this id.
 pub(super) fn id_marker_at(context: &str, id: i32) -> Record {
-    let content = SchemaContent::new(AVRO, MARK_SCHEMA.into(), Vec::new(), Contract::default());
-    Version::new(&subject::join(context, ID_MARKER_SUBJECT), MARK_VERSION, id, Arc::new(content)).record(true)
+    let content = SchemaContent::new(AVRO, MARKER_SCHEMA.into(), Vec::new(), Contract::default());
+    Version::new(&subject::join(context, ID_MARKER_SUBJECT), MARKER_VERSION, id, Arc::new(content))
+        .record(true)
 }

@@ -27,9 +27,9 @@ pub(crate) struct Context {
     pub(crate) highest: i32,
     /// The id of the context's id marker (the record of [`subject::ID_MARKER_SUBJECT`]), or 0 if there is
     /// none.
-    pub(crate) mark: i32,
+    pub(crate) marker_id: i32,
     /// The versions by id, subject and number.
-    users: BTreeMap<(i32, Arc<str>, i32), Arc<Version>>,
+    by_id: BTreeMap<(i32, Arc<str>, i32), Arc<Version>>,
 }
 
 impl Context {
@@ -39,19 +39,19 @@ impl Context {
         id: i32,
         first: &str,
     ) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
-        let from = self.users.range((id, Arc::from(first), i32::MIN)..);
+        let from = self.by_id.range((id, Arc::from(first), i32::MIN)..);
         from.map(|(_, version)| version).take_while(move |version| version.id == id)
     }
 
     /// Returns the number of distinct ids above `floor` that are in use.
     pub(crate) fn count_above(&self, floor: i32) -> usize {
         let mut last = floor;
-        let ids = self.users.range((floor, Arc::default(), i32::MIN)..).map(|(key, _)| key.0);
+        let ids = self.by_id.range((floor, Arc::default(), i32::MIN)..).map(|(key, _)| key.0);
         ids.filter(|id| std::mem::replace(&mut last, *id) != *id).count()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.users.is_empty()
+        self.by_id.is_empty()
     }
 }
 
@@ -94,7 +94,7 @@ impl Versions {
         let (context, name) = subject::split(scope);
         let whole = if name.is_empty() { self.context(context) } else { None };
         let own = if name.is_empty() { &[] } else { self.of(scope) };
-        whole.into_iter().flat_map(|context| context.users.values()).chain(own)
+        whole.into_iter().flat_map(|context| context.by_id.values()).chain(own)
     }
 
     pub(crate) fn context(&self, name: &str) -> Option<&Context> {
@@ -116,7 +116,7 @@ impl Versions {
     /// restored backup.
     pub(crate) fn may_be_retired(&self, context: &str, id: i32) -> bool {
         let mut contexts = [context, FLOOR_CONTEXT].into_iter().filter_map(|name| self.context(name));
-        contexts.any(|context| context.mark > 0 && id <= context.mark)
+        contexts.any(|context| context.marker_id > 0 && id <= context.marker_id)
     }
 
     /// Returns the versions that have this id.
@@ -160,9 +160,9 @@ impl Versions {
         }
     }
 
-    pub(super) fn set_mark(&mut self, context: &str, id: i32) {
+    pub(super) fn set_marker_id(&mut self, context: &str, id: i32) {
         if let Some(context) = self.contexts.get_mut(context) {
-            context.mark = id;
+            context.marker_id = id;
         }
     }
 
@@ -191,7 +191,7 @@ impl Versions {
         let (name, context) = context_of(&mut self.contexts, &version);
         self.stats.ids += usize::from(context.versions_with_id(version.id, "").next().is_none());
         count_up(self.guids.entry((version.content.guid, name, version.id)));
-        context.users.insert((version.id, version.subject.clone(), version.number), version);
+        context.by_id.insert((version.id, version.subject.clone(), version.number), version);
     }
 
     /// Removes a version. True if it was there.
@@ -212,7 +212,7 @@ impl Versions {
         self.stats.versions -= 1;
         self.stats.bytes -= bytes_of(&version);
         let (name, context) = context_of(&mut self.contexts, &version);
-        context.users.remove(&(version.id, version.subject.clone(), number));
+        context.by_id.remove(&(version.id, version.subject.clone(), number));
         self.stats.ids -= usize::from(context.versions_with_id(version.id, "").next().is_none());
         count_down(self.guids.entry((version.content.guid, name, version.id)));
         true
@@ -227,7 +227,7 @@ impl Versions {
                 self.referrers.insert(referrer_key(version, reference), version.clone());
             }
             let (_, context) = context_of(&mut self.contexts, version);
-            context.users.insert((version.id, version.subject.clone(), version.number), version.clone());
+            context.by_id.insert((version.id, version.subject.clone(), version.number), version.clone());
         }
     }
 }

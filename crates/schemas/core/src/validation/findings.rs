@@ -58,7 +58,7 @@ impl ValidationResults {
 
     /// Counts the next record as invalid. `text` continues the sentence "The key" or "The value".
     #[cold]
-    pub(super) fn invalid(&mut self, field: &str, reason: InvalidReason, text: &dyn Display) {
+    pub(super) fn record_invalid(&mut self, field: &str, reason: InvalidReason, text: &dyn Display) {
         if self.listed.len() < self.max_listed {
             let index = self.valid + self.unchecked + self.invalid.iter().sum::<usize>();
             self.listed.push((index as i32, format!("The {field} {text}")));
@@ -67,7 +67,7 @@ impl ValidationResults {
     }
 
     /// Refuses the batch if it has invalid records.
-    pub(super) fn verdict(&self) -> Result<(), BatchRejection> {
+    pub(super) fn reject_if_invalid(&self) -> Result<(), BatchRejection> {
         let Some((index, first)) = self.listed.first() else { return Ok(()) };
         let count: usize = self.invalid.iter().sum();
         Err(BatchRejection {
@@ -76,7 +76,7 @@ impl ValidationResults {
                 "Invalid records in the batch: {count}. The first one has the index {index}. {first}"
             ),
             record_errors: self.listed.iter().map(|(index, text)| (*index, Some(text.clone()))).collect(),
-            defect: None,
+            cause: None,
         })
     }
 }

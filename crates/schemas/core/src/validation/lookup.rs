@@ -44,7 +44,7 @@ pub(super) struct LookupResult {
     pub(super) indexes: Option<Vec<usize>>,
     /// `Ok` if the id is acceptable, with the schema if payloads must be checked against it. `Err(None)` if
     /// the local copy cannot tell whether it is.
-    pub(super) verdict: Result<Option<Arc<ParsedSchema>>, Option<(InvalidReason, String)>>,
+    pub(super) outcome: Result<Option<Arc<ParsedSchema>>, Option<(InvalidReason, String)>>,
 }
 
 impl LookupResult {
@@ -54,7 +54,7 @@ impl LookupResult {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.verdict.iter().flatten().map(|schema| schema.bytes()).sum()
+        self.outcome.iter().flatten().map(|schema| schema.bytes()).sum()
     }
 }
 
@@ -88,7 +88,7 @@ pub(super) struct Lookup<'a> {
     pub(super) registry: Option<&'a Registry>,
     pub(super) freshness: Freshness,
     pub(super) topic: &'a str,
-    pub(super) rules: &'a SchemaValidation,
+    pub(super) settings: &'a SchemaValidation,
 }
 
 impl Lookup<'_> {
@@ -101,36 +101,37 @@ impl Lookup<'_> {
     pub(super) fn find(
         &self,
         field: &str,
-        rules: FieldValidation,
+        settings: FieldValidation,
         envelope: &Envelope<'_>,
-        room: &mut Indexes,
+        index_buffer: &mut Indexes,
         budget: &mut Budget,
     ) -> Result<LookupResult, Stop> {
         budget.take(LOOKUP_STEPS)?;
-        let mut known =
-            LookupResult { id: envelope.id, has_indexes: false, indexes: None, verdict: Err(None) };
-        let Some(registry) = self.registry else { return self.on_stale_copy().map(|()| known) };
-        let mut search = Search { registry, context: &self.rules.context, id: envelope.id, budget };
-        let subject = (rules.strategy == SubjectStrategy::Topic).then(|| format!("{}-{field}", self.topic));
+        let mut result =
+            LookupResult { id: envelope.id, has_indexes: false, indexes: None, outcome: Err(None) };
+        let Some(registry) = self.registry else { return self.on_stale_copy().map(|()| result) };
+        let mut search = Search { registry, context: &self.settings.context, id: envelope.id, budget };
+        let subject =
+            (settings.strategy == SubjectStrategy::Topic).then(|| format!("{}-{field}", self.topic));
         let found = search.version(subject.as_deref()).and_then(|version| {
-            if subject.is_some() && !rules.checks_payload {
+            if subject.is_some() && !settings.checks_payload {
                 return Ok(None);
             }
-            known.has_indexes = version.content.format == PROTOBUF;
-            let message = if known.has_indexes { envelope.message(room) } else { None };
-            known.indexes = message.map(|(indexes, _)| indexes.to_vec());
-            self.schema(&mut search, rules, &version, &known)
+            result.has_indexes = version.content.format == PROTOBUF;
+            let message = if result.has_indexes { envelope.message(index_buffer) } else { None };
+            result.indexes = message.map(|(indexes, _)| indexes.to_vec());
+            self.schema(&mut search, settings, &version, &result)
         });
         let (reason, text) = match found {
-            Ok(schema) => return Ok(LookupResult { verdict: Ok(schema), ..known }),
+            Ok(schema) => return Ok(LookupResult { outcome: Ok(schema), ..result }),
             Err(Failure::Stop(stop)) => return Err(stop),
             Err(Failure::Missing(..)) if self.freshness != Freshness::Current => {
-                return self.on_stale_copy().map(|()| known);
+                return self.on_stale_copy().map(|()| result);
             }
             Err(Failure::Missing(reason, text) | Failure::Invalid(reason, text)) => (reason, text),
         };
-        let text = format!("names the schema {}, {text}", known.name());
-        Ok(LookupResult { verdict: Err(Some((reason, text))), ..known })
+        let text = format!("names the schema {}, {text}", result.name());
+        Ok(LookupResult { outcome: Err(Some((reason, text))), ..result })
     }
 
     /// Handles a schema that the local copy may be too stale to know. `Ok` means that its records stay
@@ -138,7 +139,7 @@ impl Lookup<'_> {
     fn on_stale_copy(&self) -> Result<(), Stop> {
         match self.freshness {
             Freshness::MayLag => Err(Stop::CatchUp),
-            _ if self.rules.refuses => Err(Stop::NoCopy),
+            _ if self.settings.refuses => Err(Stop::NoCopy),
             _ => Ok(()),
         }
     }
@@ -148,28 +149,28 @@ impl Lookup<'_> {
     fn schema(
         &self,
         search: &mut Search<'_>,
-        rules: FieldValidation,
+        settings: FieldValidation,
         version: &Version,
-        known: &LookupResult,
+        result: &LookupResult,
     ) -> Result<Option<Arc<ParsedSchema>>, Failure> {
-        if known.has_indexes && known.indexes.is_none() {
+        if result.has_indexes && result.indexes.is_none() {
             let text = "but has no valid message indexes after the id. Use KafkaProtobufSerializer.";
             return Err(Failure::Invalid(InvalidReason::Payload, text.into()));
         }
-        if rules.checks_payload && version.content.format == JSON {
+        if settings.checks_payload && version.content.format == JSON {
             search.budget.begin_long_work()?;
         }
         let schema = search.parse(version)?;
-        if rules.strategy != SubjectStrategy::Topic {
-            let Some(name) = schema.record_name(known.indexes.as_deref().unwrap_or_default()) else {
+        if settings.strategy != SubjectStrategy::Topic {
+            let Some(name) = schema.record_name(result.indexes.as_deref().unwrap_or_default()) else {
                 let text = "which has no name for this record. The topic's subject name strategy needs one.";
                 return Err(Failure::Invalid(InvalidReason::WrongSubject, text.into()));
             };
             search.budget.take(name.len())?;
-            let has_topic = rules.strategy == SubjectStrategy::TopicRecord;
+            let has_topic = settings.strategy == SubjectStrategy::TopicRecord;
             search.version(Some(&if has_topic { format!("{}-{name}", self.topic) } else { name }))?;
         }
-        Ok(rules.checks_payload.then_some(schema))
+        Ok(settings.checks_payload.then_some(schema))
     }
 }
 
@@ -195,14 +196,14 @@ impl Search<'_> {
             InvalidReason::UnknownSchema
         };
         drop(state);
-        let place = match subject {
+        let location = match subject {
             Some(subject) => format!("under the subject '{subject:.300}'"),
             None => format!("in the context '{:.300}'", self.context),
         };
         Err(Failure::Missing(
             reason,
             format!(
-                "which is not registered {place}. Register it there, or check the serializer's settings."
+                "which is not registered {location}. Register it there, or check the serializer's settings."
             ),
         ))
     }

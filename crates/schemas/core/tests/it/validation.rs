@@ -95,7 +95,7 @@ impl<'a> Check<'a> {
         let is_long = validation.expects_long_work(&BatchHeader::parse(&batch).unwrap());
         validation.begin(self.may_take_long);
         let verdict = check_inspected(&batch, &rules, Some(&mut validation)).map(drop);
-        (verdict, validation.findings().cloned(), is_long)
+        (verdict, validation.results().cloned(), is_long)
     }
 
     fn code(&self, records: &[Sent]) -> ErrorCode {

@@ -39,7 +39,7 @@ pub(super) enum Rule<'a> {
 }
 
 impl<'a> Rule<'a> {
-    pub(super) fn broken(self) -> Outcome<'a> {
+    pub(super) fn fail(self) -> Outcome<'a> {
         Err(Box::new(Failure { rule: self, path: Vec::new() }))
     }
 
@@ -77,7 +77,7 @@ impl<'a> Rule<'a> {
             }
             Self::Required(name) => format!("missing properties '{}'", abbreviate(name)),
             Self::Name(name) => format!("the name '{}' does not fit \"propertyNames\"", abbreviate(name)),
-            Self::Other(role, name) => format!("{} '{}' not allowed", role.keyword(), abbreviate(name)),
+            Self::Other(role, name) => format!("{} '{}' not allowed", role.as_str(), abbreviate(name)),
             Self::Not => "the value fits the schema in \"not\"".into(),
             Self::OneOf(a, b) => format!("the value fits both the branches {a} and {b} of \"oneOf\""),
         }

@@ -8,9 +8,9 @@ use crate::{
 
 impl<'a> Comparer<'a> {
     /// Proves that one branch of the reader's `anyOf` or `oneOf` accepts the whole case.
-    pub(super) fn choice(&mut self, reader: Subschema<'a>, role: Keyword, case: &Case<'a>) -> Outcome {
-        let branches: Vec<_> = reader.edges(role).iter().map(|edge| reader.at(edge)).collect();
-        if branches.is_empty() || self.has_same_branches(&branches, role, case)? {
+    pub(super) fn choice(&mut self, reader: Subschema<'a>, keyword: Keyword, case: &Case<'a>) -> Outcome {
+        let branches: Vec<_> = reader.edges(keyword).iter().map(|edge| reader.at(edge)).collect();
+        if branches.is_empty() || self.has_same_branches(&branches, keyword, case)? {
             return Ok(());
         }
         let mut candidates = Vec::new();
@@ -20,17 +20,17 @@ impl<'a> Comparer<'a> {
             }
         }
         if let [only] = candidates[..] {
-            return self.accepts(only, case);
+            return self.prove_accepts(only, case);
         }
         if !self.any_accepts(&candidates, case)? {
             let values = case.describe();
-            self.problem(&format!(
+            self.report_problem(&format!(
                 "no branch of \"{}\" in the reader's schema accepts {values} that the writer's schema allows",
-                role.keyword()
+                keyword.as_str()
             ))?;
-            return self.nearest(&branches, case)?.map_or(Ok(()), |branch| self.accepts(branch, case));
+            return self.nearest(&branches, case)?.map_or(Ok(()), |branch| self.prove_accepts(branch, case));
         }
-        if role == Keyword::AnyOf {
+        if keyword == Keyword::AnyOf {
             return Ok(());
         }
         self.accept_with_warning(
@@ -43,13 +43,15 @@ impl<'a> Comparer<'a> {
     fn has_same_branches(
         &mut self,
         branches: &[Subschema<'a>],
-        role: Keyword,
+        keyword: Keyword,
         case: &Case<'a>,
     ) -> Outcome<bool> {
-        for part in case.parts.iter().filter(|part| part.edges(role).len() == branches.len()) {
+        for subschema in
+            case.subschemas.iter().filter(|subschema| subschema.edges(keyword).len() == branches.len())
+        {
             let mut is_same = true;
-            for (branch, edge) in branches.iter().zip(part.edges(role)) {
-                is_same = is_same && self.is_same(*branch, part.at(edge))?;
+            for (branch, edge) in branches.iter().zip(subschema.edges(keyword)) {
+                is_same = is_same && self.is_same(*branch, subschema.at(edge))?;
             }
             if is_same {
                 return Ok(true);
@@ -60,12 +62,12 @@ impl<'a> Comparer<'a> {
 
     fn any_accepts(&mut self, branches: &[Subschema<'a>], case: &Case<'a>) -> Outcome<bool> {
         for &branch in branches {
-            if self.has_same(branch, &case.parts)? {
+            if self.has_same(branch, &case.subschemas)? {
                 return Ok(true);
             }
         }
         for &branch in branches {
-            if self.attempt(Mode::Attempt, &|this| this.accepts(branch, case))? {
+            if self.attempt(Mode::Attempt, &|this| this.prove_accepts(branch, case))? {
                 return Ok(true);
             }
         }
@@ -80,7 +82,7 @@ impl<'a> Comparer<'a> {
         for &branch in branches.iter().filter(|branch| branch.rules.kinds.has(case.kind)) {
             let mut shared = 1;
             for edge in branch.node().edges(Keyword::Property) {
-                let written = self.written(case, Key::Name(&edge.name))?.unwrap_or_default();
+                let written = self.writer_subschemas(case, Key::Name(&edge.name))?.unwrap_or_default();
                 shared +=
                     usize::from(!written.is_empty()) + usize::from(self.has_same(branch.at(edge), &written)?);
             }
@@ -98,14 +100,14 @@ impl<'a> Comparer<'a> {
         for written in case.children(Keyword::Not) {
             // Reader and writer swap roles here: the writer's `not` must reject everything that the reader's
             // rejects.
-            if self.attempt(Mode::Exact, &|this| this.covers(written, vec![refused], ""))? {
+            if self.attempt(Mode::Exact, &|this| this.add_claim(written, vec![refused], ""))? {
                 return Ok(());
             }
         }
         if self.excludes(refused, case)? {
             return Ok(());
         }
-        self.problem("\"not\" in the reader's schema refuses data that the writer's schema allows")
+        self.report_problem("\"not\" in the reader's schema refuses data that the writer's schema allows")
     }
 
     /// Proves the reader's `then` and `else`: each must either never apply to the case, or accept all values
@@ -114,26 +116,28 @@ impl<'a> Comparer<'a> {
         let Some(test) = reader.child(Keyword::If) else { return Ok(()) };
         let mut if_true = vec![test];
         let mut if_false = Vec::new();
-        for part in case.parts.iter() {
-            if self.has_same(test, part.child(Keyword::If).as_slice())? {
-                if_true.extend(part.child(Keyword::Then));
-                if_false.extend(part.child(Keyword::Else));
+        for subschema in case.subschemas.iter() {
+            if self.has_same(test, subschema.child(Keyword::If).as_slice())? {
+                if_true.extend(subschema.child(Keyword::Then));
+                if_false.extend(subschema.child(Keyword::Else));
             }
         }
-        for (role, known) in [(Keyword::Then, if_true), (Keyword::Else, if_false)] {
-            let Some(wanted) = reader.child(role) else { continue };
-            let never_applies = match role {
+        for (keyword, assumptions) in [(Keyword::Then, if_true), (Keyword::Else, if_false)] {
+            let Some(reader_branch) = reader.child(keyword) else { continue };
+            let never_applies = match keyword {
                 Keyword::Then => self.excludes(test, case)?,
-                _ => self.attempt(Mode::Exact, &|this| this.accepts(test, case))?,
+                _ => self.attempt(Mode::Exact, &|this| this.prove_accepts(test, case))?,
             };
             if !never_applies
-                && !self.attempt(Mode::Attempt, &|this| this.accepts_within(wanted, case, &known))?
+                && !self.attempt(Mode::Attempt, &|this| {
+                    this.prove_accepts_within(reader_branch, case, &assumptions)
+                })?
             {
-                self.problem(&format!(
+                self.report_problem(&format!(
                     "\"if\" and \"{}\" in the reader's schema refuse data that the writer's schema allows",
-                    role.keyword()
+                    keyword.as_str()
                 ))?;
-                self.accepts_within(wanted, case, &known)?;
+                self.prove_accepts_within(reader_branch, case, &assumptions)?;
             }
         }
         Ok(())
@@ -169,7 +173,7 @@ impl<'a> Comparer<'a> {
             return self.any_refuses(&[reader], constant);
         }
         let Some(values) = &reader.rules.values else { return Ok(!reader.rules.kinds.has(case.kind)) };
-        self.take(reader.weight)?;
+        self.charge_steps(reader.weight)?;
         Ok(!reader.rules.kinds.has(case.kind) || values.values().all(|value| Kind::of(value) != case.kind))
     }
 
@@ -181,25 +185,29 @@ impl<'a> Comparer<'a> {
         }
         let is_needed = |name| reader.rules.required.contains(name) && !reader.has_default_for(name);
         let properties = reader.node().edges(Keyword::Property);
-        self.take(properties.len() / 4)?;
+        self.charge_steps(properties.len() / 4)?;
         for edge in properties.iter().filter(|edge| reader.at(edge).rules.values.is_some()) {
-            let Some(written) = self.written(case, Key::Name(&edge.name))? else { continue };
+            let Some(written) = self.writer_subschemas(case, Key::Name(&edge.name))? else { continue };
             let mut all_differ = is_needed(&edge.name) || case.requires(&edge.name);
-            for inner in self.cases(&written, None)? {
-                all_differ = all_differ && self.excludes_by_rules(reader.at(edge), &inner)?;
+            for property_case in self.cases(&written, None)? {
+                all_differ = all_differ && self.excludes_by_rules(reader.at(edge), &property_case)?;
             }
             if all_differ {
                 return Ok(true);
             }
         }
-        self.take(reader.weight)?;
+        self.charge_steps(reader.weight)?;
         for name in &reader.node().rules.required {
-            if is_needed(name) && self.written(case, Key::Name(name))?.is_none() {
+            if is_needed(name) && self.writer_subschemas(case, Key::Name(name))?.is_none() {
                 return Ok(true);
             }
         }
-        for name in case.parts.iter().flat_map(|part| &part.node().rules.required) {
-            if self.applied(reader, case, Key::Name(name))?.iter().any(|applied| applied.forbids()) {
+        for name in case.subschemas.iter().flat_map(|subschema| &subschema.node().rules.required) {
+            if self
+                .applicable_subschemas(reader, case, Key::Name(name))?
+                .iter()
+                .any(|applied| applied.forbids())
+            {
                 return Ok(true);
             }
         }

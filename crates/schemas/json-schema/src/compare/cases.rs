@@ -21,7 +21,7 @@ const MAX_COMBINATIONS: usize = 1_000;
 pub(super) struct Case<'a> {
     pub(super) kind: Kind,
     /// The subschemas, including the members of each `allOf` and one branch of each `anyOf` and `oneOf`.
-    pub(super) parts: Rc<[Subschema<'a>]>,
+    pub(super) subschemas: Rc<[Subschema<'a>]>,
     /// The value, if the case consists of a single known one.
     pub(super) value: Option<Rc<Constant>>,
 }
@@ -42,7 +42,7 @@ impl<'a> Case<'a> {
     /// Returns the type's name as the writer's schema has it, where the integers may be part of `number`.
     pub(super) fn type_name(&self) -> &'static str {
         let has_fractions =
-            self.value.is_none() && self.parts.iter().all(|p| p.rules.kinds.has(Kind::Fraction));
+            self.value.is_none() && self.subschemas.iter().all(|p| p.rules.kinds.has(Kind::Fraction));
         if self.kind == Kind::Integer && has_fractions { Kind::Fraction.name() } else { self.kind.name() }
     }
 
@@ -54,8 +54,8 @@ impl<'a> Case<'a> {
     }
 
     /// Returns the children under this keyword of all the case's subschemas.
-    pub(super) fn children(&self, role: Keyword) -> Vec<Subschema<'a>> {
-        self.parts.iter().filter_map(|part| part.child(role)).collect()
+    pub(super) fn children(&self, keyword: Keyword) -> Vec<Subschema<'a>> {
+        self.subschemas.iter().filter_map(|subschema| subschema.child(keyword)).collect()
     }
 }
 
@@ -68,29 +68,28 @@ impl<'a> Comparer<'a> {
         within: Option<&Case<'a>>,
     ) -> Outcome<Vec<Case<'a>>> {
         let mut cases = Vec::new();
-        for parts in self.combinations(writer)? {
+        for subschemas in self.combinations(writer)? {
             for kind in Kind::ALL.into_iter().filter(|kind| within.is_none_or(|case| case.kind == *kind)) {
-                self.take(1 + parts.len() / 4)?;
-                let whole = |part: &Subschema<'_>| {
-                    part.rules.limits.get("multipleOf").is_some_and(|n| n.fract() == 0.0)
+                self.charge_steps(1 + subschemas.len() / 4)?;
+                let whole = |subschema: &Subschema<'_>| {
+                    subschema.rules.limits.get("multipleOf").is_some_and(|n| n.fract() == 0.0)
                 };
-                if parts
-                    .iter()
-                    .any(|part| !part.rules.kinds.has(kind) || kind == Kind::Fraction && whole(part))
-                {
+                if subschemas.iter().any(|subschema| {
+                    !subschema.rules.kinds.has(kind) || kind == Kind::Fraction && whole(subschema)
+                }) {
                     continue;
                 }
                 let constants = match within.and_then(|case| case.value.clone()) {
                     Some(constant) => Some(vec![constant]),
-                    None => self.constants(&parts, kind)?,
+                    None => self.constants(&subschemas, kind)?,
                 };
                 let Some(constants) = constants else {
-                    cases.push(Case { kind, parts: parts.clone(), value: None });
+                    cases.push(Case { kind, subschemas: subschemas.clone(), value: None });
                     continue;
                 };
                 for constant in constants {
-                    if !self.any_refuses(&parts, &constant)? {
-                        cases.push(Case { kind, parts: parts.clone(), value: Some(constant) });
+                    if !self.any_refuses(&subschemas, &constant)? {
+                        cases.push(Case { kind, subschemas: subschemas.clone(), value: Some(constant) });
                     }
                 }
             }
@@ -99,17 +98,21 @@ impl<'a> Comparer<'a> {
     }
 
     /// Returns the possible values of this kind, if they can be enumerated.
-    fn constants(&mut self, parts: &[Subschema<'a>], kind: Kind) -> Outcome<Option<Vec<Rc<Constant>>>> {
+    fn constants(&mut self, subschemas: &[Subschema<'a>], kind: Kind) -> Outcome<Option<Vec<Rc<Constant>>>> {
         let mut constants = Vec::new();
-        match (kind, parts.iter().find_map(|part| part.rules.values.as_ref())) {
+        match (kind, subschemas.iter().find_map(|subschema| subschema.rules.values.as_ref())) {
             (Kind::Null, _) => constants.push(Constant::new(Value::Null)),
             (Kind::Boolean, _) => constants.extend([false, true].map(|value| Constant::new(value.into()))),
             (_, None) => return Ok(None),
             (_, Some(values)) => {
-                self.take(values.len() / BYTES_PER_STEP)?;
+                self.charge_steps(values.len() / BYTES_PER_STEP)?;
                 for (text, value) in values.iter().filter(|(_, value)| Kind::of(value) == kind) {
                     // A copy of an object takes much more memory than its text.
-                    self.take(if value.is_string() { 2 + text.len() / BYTES_PER_STEP } else { text.len() })?;
+                    self.charge_steps(if value.is_string() {
+                        2 + text.len() / BYTES_PER_STEP
+                    } else {
+                        text.len()
+                    })?;
                     constants.push(Rc::new(Constant { value: value.clone(), text: text.clone() }));
                 }
             }
@@ -120,29 +123,35 @@ impl<'a> Comparer<'a> {
     /// Returns one list of subschemas for each combination of branches.
     fn combinations(&mut self, writer: &[Subschema<'a>]) -> Outcome<Vec<Rc<[Subschema<'a>]>>> {
         let mut done = Vec::new();
-        let mut waiting = vec![self.closure(writer, |role| role == Keyword::AllOf)?];
-        while let Some(parts) = waiting.pop() {
-            let branches = self.open_choice(&parts)?;
+        let mut waiting = vec![self.closure(writer, |keyword| keyword == Keyword::AllOf)?];
+        while let Some(subschemas) = waiting.pop() {
+            let branches = self.open_choice(&subschemas)?;
             if branches.is_empty() || done.len() + waiting.len() >= MAX_COMBINATIONS {
-                done.push(parts.into());
+                done.push(subschemas.into());
                 continue;
             }
             for branch in branches.into_iter().rev() {
-                waiting.push(self.closure(&[&parts[..], &[branch]].concat(), |role| role == Keyword::AllOf)?);
+                waiting.push(
+                    self.closure(&[&subschemas[..], &[branch]].concat(), |keyword| {
+                        keyword == Keyword::AllOf
+                    })?,
+                );
             }
         }
         Ok(done)
     }
 
-    /// Returns the branches of the first `anyOf` or `oneOf` for which `parts` does not contain a chosen
+    /// Returns the branches of the first `anyOf` or `oneOf` for which `subschemas` does not contain a chosen
     /// branch yet.
-    fn open_choice(&mut self, parts: &[Subschema<'a>]) -> Outcome<Vec<Subschema<'a>>> {
-        let chosen: HashSet<_> = parts.iter().map(|part| part.identity()).collect();
-        for part in parts {
-            for edges in [part.edges(Keyword::AnyOf), part.edges(Keyword::OneOf)] {
-                self.take(edges.len() / 4)?;
-                if !edges.is_empty() && !edges.iter().any(|edge| chosen.contains(&part.at(edge).identity())) {
-                    return Ok(edges.iter().map(|edge| part.at(edge)).collect());
+    fn open_choice(&mut self, subschemas: &[Subschema<'a>]) -> Outcome<Vec<Subschema<'a>>> {
+        let chosen: HashSet<_> = subschemas.iter().map(|subschema| subschema.identity()).collect();
+        for subschema in subschemas {
+            for edges in [subschema.edges(Keyword::AnyOf), subschema.edges(Keyword::OneOf)] {
+                self.charge_steps(edges.len() / 4)?;
+                if !edges.is_empty()
+                    && !edges.iter().any(|edge| chosen.contains(&subschema.at(edge).identity()))
+                {
+                    return Ok(edges.iter().map(|edge| subschema.at(edge)).collect());
                 }
             }
         }
@@ -157,18 +166,22 @@ impl<'a> Comparer<'a> {
         follows: fn(Keyword) -> bool,
     ) -> Outcome<Vec<Subschema<'a>>> {
         let mut seen = HashSet::new();
-        let mut parts = Vec::new();
+        let mut subschemas = Vec::new();
         let mut waiting: Vec<_> = start.iter().rev().copied().collect();
-        while let Some(part) = waiting.pop() {
-            self.take(1)?;
-            if seen.insert(part.identity()) {
-                self.take(part.in_place().len() / BYTES_PER_STEP)?;
+        while let Some(subschema) = waiting.pop() {
+            self.charge_steps(1)?;
+            if seen.insert(subschema.identity()) {
+                self.charge_steps(subschema.in_place().len() / BYTES_PER_STEP)?;
                 waiting.extend(
-                    part.in_place().iter().filter(|edge| follows(edge.role)).map(|edge| part.at(edge)),
+                    subschema
+                        .in_place()
+                        .iter()
+                        .filter(|edge| follows(edge.keyword))
+                        .map(|edge| subschema.at(edge)),
                 );
-                parts.push(part);
+                subschemas.push(subschema);
             }
         }
-        Ok(parts)
+        Ok(subschemas)
     }
 }

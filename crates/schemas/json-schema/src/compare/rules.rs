@@ -33,7 +33,7 @@ impl Case<'_> {
         }
         let is_length = !matches!(self.kind, Kind::Integer | Kind::Fraction);
         let start = Bound::inclusive(if is_length && direction > 0.0 { 0.0 } else { f64::NEG_INFINITY });
-        let all = self.parts.iter().flat_map(|part| bounds(*part, self.kind));
+        let all = self.subschemas.iter().flat_map(|subschema| bounds(*subschema, self.kind));
         let own = all.filter(|(other, _)| sign(other) == direction).map(|(other, n)| Bound::of(other, n));
         let bound = own.fold(start, Bound::tighter);
         let whole = if bound.is_exclusive { bound.number.floor() + 1.0 } else { bound.number.ceil() };
@@ -50,12 +50,12 @@ impl<'a> Comparer<'a> {
     /// Proves the reader's `enum` and `const`, and its keywords for numbers and strings.
     pub(super) fn rules(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let text = case.value.as_ref().map(|constant| &constant.text);
-        self.take(reader.rules.limits.len() + text.map_or(0, String::len) / BYTES_PER_STEP)?;
+        self.charge_steps(reader.rules.limits.len() + text.map_or(0, String::len) / BYTES_PER_STEP)?;
         if let Some(values) = &reader.rules.values
             && !text.is_some_and(|text| values.contains_key(text))
         {
             let values = case.describe();
-            self.problem(&format!(
+            self.report_problem(&format!(
                 "the writer's schema allows {values}, but \"enum\" or \"const\" in the reader's schema \
                  does not"
             ))?;
@@ -82,9 +82,9 @@ impl<'a> Comparer<'a> {
         most: f64,
     ) -> Outcome {
         for (keyword, number) in bounds(reader, case.kind) {
-            let known = Bound::inclusive(if sign(keyword) > 0.0 { least } else { -most });
-            if case.bound(keyword).tighter(known) < Bound::of(keyword, number) {
-                self.problem(&format!(
+            let implied = Bound::inclusive(if sign(keyword) > 0.0 { least } else { -most });
+            if case.bound(keyword).tighter(implied) < Bound::of(keyword, number) {
+                self.report_problem(&format!(
                     "the reader's schema has \"{keyword}\": {number}, but the writer's schema allows more"
                 ))?;
             }
@@ -94,14 +94,17 @@ impl<'a> Comparer<'a> {
 
     fn multiple(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let Some(&divisor) = reader.rules.limits.get("multipleOf") else { return Ok(()) };
-        self.take(4 * (2 + case.parts.len()))?;
-        let mut factors = (case.parts.iter().filter_map(|part| part.rules.limits.get("multipleOf").copied()))
-            .chain(case.value.as_ref().map(|constant| measure(&constant.value)))
-            .chain((case.kind == Kind::Integer).then_some(1.0));
+        self.charge_steps(4 * (2 + case.subschemas.len()))?;
+        let mut factors = (case
+            .subschemas
+            .iter()
+            .filter_map(|subschema| subschema.rules.limits.get("multipleOf").copied()))
+        .chain(case.value.as_ref().map(|constant| measure(&constant.value)))
+        .chain((case.kind == Kind::Integer).then_some(1.0));
         if factors.any(|factor| is_multiple(factor, divisor)) {
             return Ok(());
         }
-        self.problem(&format!(
+        self.report_problem(&format!(
             "the reader's schema has \"multipleOf\": {divisor}, but the writer's schema allows other numbers"
         ))
     }
@@ -110,8 +113,8 @@ impl<'a> Comparer<'a> {
     /// is a single string that matches it.
     fn pattern(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let Some(pattern) = &reader.rules.pattern else { return Ok(()) };
-        self.take(case.parts.len() * pattern.len() / BYTES_PER_STEP)?;
-        if case.parts.iter().any(|part| part.rules.pattern.as_ref() == Some(pattern)) {
+        self.charge_steps(case.subschemas.len() * pattern.len() / BYTES_PER_STEP)?;
+        if case.subschemas.iter().any(|subschema| subschema.rules.pattern.as_ref() == Some(pattern)) {
             return Ok(());
         }
         if let Some(text) = case.value.as_ref().and_then(|constant| constant.value.as_str())
@@ -120,7 +123,7 @@ impl<'a> Comparer<'a> {
             return Ok(());
         }
         let pattern = abbreviate(pattern);
-        self.problem(&format!(
+        self.report_problem(&format!(
             "the reader's schema has the \"pattern\" {pattern}, but the writer's schema does not"
         ))
     }
@@ -133,29 +136,29 @@ impl<'a> Comparer<'a> {
         pattern: &str,
         text: &str,
     ) -> Outcome<Option<bool>> {
-        self.take(1 + pattern.len() / BYTES_PER_STEP)?;
+        self.charge_steps(1 + pattern.len() / BYTES_PER_STEP)?;
         let Some(pattern) = owner.graph.patterns.get(pattern) else { return Ok(None) };
-        self.take(self.matcher.steps(pattern, text))?;
+        self.charge_steps(self.matcher.steps(pattern, text))?;
         Ok(Some(self.matcher.is_match(pattern, text)))
     }
 
-    /// True if one of `parts` refuses the value by a keyword without subschemas.
-    pub(super) fn any_refuses(&mut self, parts: &[Subschema<'a>], constant: &Constant) -> Outcome<bool> {
+    /// True if one of `subschemas` refuses the value by a keyword without subschemas.
+    pub(super) fn any_refuses(&mut self, subschemas: &[Subschema<'a>], constant: &Constant) -> Outcome<bool> {
         let Constant { value, text } = constant;
         let kind = Kind::of(value);
-        for &part in parts {
-            let rules = &part.node().rules;
-            self.take(1 + 2 * rules.limits.len() + text.len() / BYTES_PER_STEP)?;
+        for &subschema in subschemas {
+            let rules = &subschema.node().rules;
+            self.charge_steps(1 + 2 * rules.limits.len() + text.len() / BYTES_PER_STEP)?;
             let divisor = rules.limits.get("multipleOf");
             if !rules.kinds.has(kind)
                 || rules.values.as_ref().is_some_and(|values| !values.contains_key(text))
-                || violated_bound(part, kind, measure(value)).is_some()
+                || violated_bound(subschema, kind, measure(value)).is_some()
                 || divisor.zip(value.as_f64()).is_some_and(|(divisor, number)| !is_multiple(number, *divisor))
             {
                 return Ok(true);
             }
             if let (Some(pattern), Value::String(text)) = (&rules.pattern, value)
-                && self.matches(part, pattern, text)? == Some(false)
+                && self.matches(subschema, pattern, text)? == Some(false)
             {
                 return Ok(true);
             }

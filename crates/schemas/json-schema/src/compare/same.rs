@@ -9,10 +9,14 @@ use crate::graph::{BYTES_PER_STEP, Edge, Node, Subschema};
 pub(super) type Pair = [*const Node; 2];
 
 impl<'a> Comparer<'a> {
-    /// True if one of `parts` is the same as `part`.
-    pub(super) fn has_same(&mut self, part: Subschema<'a>, parts: &[Subschema<'a>]) -> Outcome<bool> {
-        for other in parts {
-            if self.is_same(part, *other)? {
+    /// True if one of `subschemas` is the same as `subschema`.
+    pub(super) fn has_same(
+        &mut self,
+        subschema: Subschema<'a>,
+        subschemas: &[Subschema<'a>],
+    ) -> Outcome<bool> {
+        for other in subschemas {
+            if self.is_same(subschema, *other)? {
                 return Ok(true);
             }
         }
@@ -27,12 +31,12 @@ impl<'a> Comparer<'a> {
         let mut parents: HashMap<Pair, Vec<Pair>> = HashMap::new();
         let mut different = Vec::new();
         while let Some((a, b)) = waiting.pop() {
-            self.take(1)?;
+            self.charge_steps(1)?;
             let pair = [a.identity(), b.identity()];
             if let Some(is_same) = self.sameness.get(&pair) {
                 different.extend((!is_same).then_some(pair));
             } else if self.looks_alike(&a, &b)? {
-                self.take(PAIR_STEPS)?;
+                self.charge_steps(PAIR_STEPS)?;
                 self.sameness.insert(pair, true);
                 for (left, right) in a.edges.iter().zip(&b.edges) {
                     parents.entry([a.at(left).identity(), b.at(right).identity()]).or_default().push(pair);
@@ -57,8 +61,10 @@ impl<'a> Comparer<'a> {
         if a.weight != b.weight || a.edges.len() != b.edges.len() {
             return Ok(false);
         }
-        self.take(a.weight + a.edges.iter().map(|edge| 1 + edge.name.len() / BYTES_PER_STEP).sum::<usize>())?;
-        let is_alike = |(a, b): (&Edge, &Edge)| a.role == b.role && a.name == b.name;
+        self.charge_steps(
+            a.weight + a.edges.iter().map(|edge| 1 + edge.name.len() / BYTES_PER_STEP).sum::<usize>(),
+        )?;
+        let is_alike = |(a, b): (&Edge, &Edge)| a.keyword == b.keyword && a.name == b.name;
         Ok(a.rules == b.rules && a.edges.iter().zip(&b.edges).all(is_alike))
     }
 }

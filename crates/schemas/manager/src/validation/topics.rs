@@ -55,7 +55,7 @@ impl Topics {
     }
 
     /// Waits until a topic is added to the empty table.
-    pub(super) async fn first_added(&self) {
+    pub(super) async fn wait_for_first_topic(&self) {
         self.added.notified().await;
     }
 
@@ -85,14 +85,14 @@ impl Topic {
     }
 
     /// Records that a batch is waiting for the copy.
-    pub(super) fn waits(&self, now: Millis) {
+    pub(super) fn record_wait(&self, now: Millis) {
         self.next_wait.store(now.plus(WAIT_PAUSE_MS).0, Ordering::Relaxed);
     }
 
-    pub(super) fn count(&self, findings: &ValidationResults) {
-        let checked = findings.valid + findings.invalid.iter().sum::<usize>();
-        let totals = [(&self.checked, checked), (&self.unchecked, findings.unchecked)];
-        for (counter, count) in totals.into_iter().chain(self.invalid.iter().zip(findings.invalid)) {
+    pub(super) fn count(&self, results: &ValidationResults) {
+        let checked = results.valid + results.invalid.iter().sum::<usize>();
+        let totals = [(&self.checked, checked), (&self.unchecked, results.unchecked)];
+        for (counter, count) in totals.into_iter().chain(self.invalid.iter().zip(results.invalid)) {
             if count > 0 {
                 counter.add(count as u64);
             }
@@ -102,12 +102,17 @@ impl Topic {
 
 impl MetricsSource for Validator {
     fn write(&self, text: &mut MetricsWriter) {
-        let checks = &self.0.checks;
+        let validator_state = &self.0.validator_state;
         text.counter("ottla_schema_validation_failed_waits_total", "Requests that could not get new schemas")
-            .value(checks.failed_waits.get());
+            .value(validator_state.failed_waits.get());
         // Deduplicate by name, because a recreated topic briefly has two entries.
-        let topics: BTreeMap<_, _> =
-            checks.topics.all.read().values().map(|topic| (topic.name.clone(), topic.clone())).collect();
+        let topics: BTreeMap<_, _> = validator_state
+            .topics
+            .all
+            .read()
+            .values()
+            .map(|topic| (topic.name.clone(), topic.clone()))
+            .collect();
         let label = |topic: &Topic| Labels::new(&[("topic", &topic.name)]);
         let mut checked = text.counter("ottla_schema_validation_checked_records_total", "Checked records");
         topics.values().for_each(|topic| checked.sample(&label(topic), topic.checked.get()));

@@ -60,7 +60,8 @@ impl<'a> Linker<'a> {
 
     fn with(types: TypeTable, symbols: Symbols) -> Self {
         let steps = RefCell::new(StepBudget::new(MAX_STEPS));
-        let names = NameResolver { symbols, file: 0, visible: HashSet::new(), missing: Vec::new(), steps };
+        let names =
+            NameResolver { symbols, file: 0, visible: HashSet::new(), missing_imports: Vec::new(), steps };
         Self { types, names, references: HashMap::new(), loaded: HashMap::new(), exports: Vec::new() }
     }
 
@@ -131,7 +132,7 @@ impl<'a> Linker<'a> {
             (None, Some(text), _) => self.read(text),
             (None, None, Some(text)) => self.read(&text),
             (None, None, None) => {
-                self.names.missing.push(name.to_owned());
+                self.names.missing_imports.push(name.to_owned());
                 return Ok(None);
             }
         };

@@ -20,7 +20,7 @@ impl Options<'_> {
     /// Returns the names and values of the interpreted (binary) options in `bytes`.
     pub(super) fn decode(&self, bytes: &[u8]) -> Result<Vec<OptionEntry>, Invalid> {
         let entries = self.entries(self.linker.options_type(self.kind), bytes, MAX_LEVELS)?;
-        let setting = |(key, value): (String, Value)| {
+        let option_entry = |(key, value): (String, Value)| {
             let Some(name) = key.strip_prefix('[').and_then(|key| key.strip_suffix(']')) else {
                 return OptionEntry { path: vec![key], value };
             };
@@ -29,7 +29,7 @@ impl Options<'_> {
                 self.linker.names.extension(self.scope, name).is_some_and(|found| found.0 != name);
             OptionEntry { path: vec![format!("({}{name})", if is_hidden { "." } else { "" })], value }
         };
-        Ok(entries.into_iter().map(setting).collect())
+        Ok(entries.into_iter().map(option_entry).collect())
     }
 
     /// Returns a message's keys and values, sorted by key.
@@ -73,7 +73,7 @@ impl Options<'_> {
             let (number, wire_type, raw) = wire::field(&mut rest).ok_or_else(broken)?;
             let Some(field) = message.field(number) else {
                 // Schema text cannot express an option whose name is unknown.
-                let Some(import) = self.linker.names.missing.first() else { continue };
+                let Some(import) = self.linker.names.missing_imports.first() else { continue };
                 refuse!("The option {number} is unknown. Add a reference for the import '{import:.200}'.");
             };
             let (_, values) = found.entry(number).or_insert((field, Vec::new()));

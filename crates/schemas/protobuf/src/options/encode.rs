@@ -14,22 +14,22 @@ use crate::{
 impl Options<'_> {
     /// Returns the bytes of one option. For a name such as `(a).b`, the value is wrapped in each enclosing
     /// message.
-    pub(super) fn encode(&self, setting: &OptionEntry) -> Option<Vec<u8>> {
+    pub(super) fn encode(&self, option_entry: &OptionEntry) -> Option<Vec<u8>> {
         let mut fields = Vec::new();
         let mut message = Some(self.linker.options_type(self.kind));
-        for part in &setting.path {
+        for part in &option_entry.path {
             let field = self.field(message?, part)?;
             message = field.kind.message();
             fields.push(field);
         }
         let (last, outer) = fields.split_last()?;
         // A bool may be written as `t` or `1` only within braces.
-        let is_bool = matches!(&setting.value, Value::Word(word) if word == "true" || word == "false");
+        let is_bool = matches!(&option_entry.value, Value::Word(word) if word == "true" || word == "false");
         if fields[0].number == UNINTERPRETED || (last.kind == Kind::Scalar(Scalar::Bool) && !is_bool) {
             return None;
         }
         let mut bytes = Vec::new();
-        self.put(&mut bytes, last, &setting.value)?;
+        self.put(&mut bytes, last, &option_entry.value)?;
         for field in outer.iter().rev() {
             let inner = std::mem::take(&mut bytes);
             wire::put(&mut bytes, field.number, field.kind.wire_type(), WireValue::Bytes(&inner));

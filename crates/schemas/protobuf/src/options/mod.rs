@@ -67,19 +67,19 @@ impl Options<'_> {
             return Ok(Vec::new());
         }
         let (fields, uninterpreted) = split(bytes)?;
-        let mut settings = self.decode(&fields)?;
+        let mut option_entries = self.decode(&fields)?;
         for option in uninterpreted {
-            settings.push(OptionEntry::parse(option, &self.linker.names)?);
+            option_entries.push(OptionEntry::parse(option, &self.linker.names)?);
         }
-        Ok(settings)
+        Ok(option_entries)
     }
 
     /// Returns the options in an order and a spelling that do not depend on how they were written.
     pub(crate) fn normalized(&self, bytes: &[u8]) -> Result<Vec<OptionEntry>, Invalid> {
-        let mut settings = self.written(&self.interpreted(bytes)?)?;
-        settings.iter_mut().for_each(|setting| setting.value.sort());
-        settings.sort_by(|left, right| left.path.cmp(&right.path));
-        Ok(settings)
+        let mut option_entries = self.written(&self.interpreted(bytes)?)?;
+        option_entries.iter_mut().for_each(|option_entry| option_entry.value.sort());
+        option_entries.sort_by(|left, right| left.path.cmp(&right.path));
+        Ok(option_entries)
     }
 
     /// Returns the options as a compiler encodes them. An option that matches no declaration stays

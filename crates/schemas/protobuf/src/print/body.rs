@@ -61,7 +61,8 @@ impl Printer<'_> {
         // The argument 1, here and to `span` below, says that the ends of a message's ranges are exclusive.
         self.reserved(&message.reserved_ranges, 1, MAX_NUMBER, &message.reserved_names)?;
         for range in self.ordered(&message.extension_ranges, |range| (range.start.into(), "")) {
-            let options = list(Vec::new(), &self.settings(outer, "ExtensionRangeOptions", &range.options)?);
+            let options =
+                list(Vec::new(), &self.option_entries(outer, "ExtensionRangeOptions", &range.options)?);
             let mut numbers = span(range, 1, MAX_NUMBER);
             if !options.is_empty() && !numbers.contains(' ') {
                 // protox-parse refuses options after a single number.
@@ -69,7 +70,7 @@ impl Printer<'_> {
             }
             self.line(&format!("extensions {numbers}{options};"))?;
         }
-        self.wants_gap = true;
+        self.needs_blank_line = true;
         let Message { fields, oneofs, extensions, messages, enums, .. } = message;
         self.body(&Body { scope, fields, oneofs, extensions, messages, enums })?;
         self.close()
@@ -92,7 +93,7 @@ impl Printer<'_> {
         }
         self.fields(body, &fields, &mut queue)?;
         self.extensions(body.scope, &extensions, &mut queue)?;
-        self.wants_gap = true;
+        self.needs_blank_line = true;
         for message in queue.into_iter().flatten() {
             self.message(body.scope, &format!("message {}", message.name), message)?;
         }

@@ -61,10 +61,13 @@ impl Printer<'_> {
         if let Some(name) = field.json_name.as_ref().filter(|&name| *name != names::json_name(&field.name)) {
             items.push(format!("json_name = {}", quote(name.as_bytes())));
         }
-        let settings = self.settings(scope, "FieldOptions", &field.options)?;
-        if settings.iter().any(|setting| setting.path == ["default"] || setting.path == ["json_name"]) {
+        let option_entries = self.option_entries(scope, "FieldOptions", &field.options)?;
+        if option_entries
+            .iter()
+            .any(|option_entry| option_entry.path == ["default"] || option_entry.path == ["json_name"])
+        {
             refuse!("The field {} has two defaults or two JSON names.", join(scope, &field.name));
         }
-        Ok(list(items, &settings))
+        Ok(list(items, &option_entries))
     }
 }

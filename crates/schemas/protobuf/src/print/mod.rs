@@ -29,7 +29,7 @@ pub(crate) fn text(linker: &Linker<'_>, file: &File, form: Form) -> Result<Strin
         normalize,
         out: String::new(),
         depth: 0,
-        wants_gap: false,
+        needs_blank_line: false,
     };
     printer.file(file)?;
     // Charges nothing, but fails if the step budget ran out in a lookup that does not report that.
@@ -44,7 +44,7 @@ struct Printer<'a> {
     out: String,
     depth: usize,
     /// True if an empty line comes before the next line of the same block.
-    wants_gap: bool,
+    needs_blank_line: bool,
 }
 
 impl Printer<'_> {
@@ -53,13 +53,13 @@ impl Printer<'_> {
         if !file.package.is_empty() {
             self.line(&format!("package {};", file.package))?;
         }
-        self.wants_gap = true;
+        self.needs_blank_line = true;
         self.imports(file)?;
-        self.wants_gap = true;
+        self.needs_blank_line = true;
         self.option_lines(&file.package, "FileOptions", &file.options)?;
-        self.wants_gap = true;
+        self.needs_blank_line = true;
         self.body(&Body::of_file(file))?;
-        self.wants_gap = true;
+        self.needs_blank_line = true;
         for service in self.ordered(&file.services, |service| (0, &service.name)) {
             self.service(&file.package, service)?;
         }
@@ -90,7 +90,8 @@ impl Printer<'_> {
             if self.is_proto3 { 0 } else { declared.constants.first().map_or(0, |first| first.number) };
         let rank = |number| if number == first { i64::MIN } else { i64::from(number) };
         for constant in self.ordered(&declared.constants, |constant| (rank(constant.number), "")) {
-            let options = list(Vec::new(), &self.settings(scope, "EnumValueOptions", &constant.options)?);
+            let options =
+                list(Vec::new(), &self.option_entries(scope, "EnumValueOptions", &constant.options)?);
             self.line(&format!("{} = {}{options};", constant.name, constant.number))?;
         }
         self.close()
@@ -125,7 +126,7 @@ impl Printer<'_> {
             let input = side(&method.input, method.streams_input)?;
             let output = side(&method.output, method.streams_output)?;
             let head = format!("rpc {}({input}) returns ({output})", method.name);
-            if self.settings(&scope, "MethodOptions", &method.options)?.is_empty() {
+            if self.option_entries(&scope, "MethodOptions", &method.options)?.is_empty() {
                 self.line(&(head + ";"))?;
             } else {
                 self.open(&head)?;
@@ -147,15 +148,15 @@ impl Printer<'_> {
         }
     }
 
-    fn settings(&self, scope: &str, kind: &str, bytes: &[u8]) -> Result<Vec<OptionEntry>, Invalid> {
+    fn option_entries(&self, scope: &str, kind: &str, bytes: &[u8]) -> Result<Vec<OptionEntry>, Invalid> {
         let options = Options { linker: self.linker, scope, kind };
         if self.normalize { options.normalized(bytes) } else { options.written(bytes) }
     }
 
     fn option_lines(&mut self, scope: &str, kind: &str, bytes: &[u8]) -> Result<(), Invalid> {
-        self.settings(scope, kind, bytes)?
+        self.option_entries(scope, kind, bytes)?
             .iter()
-            .try_for_each(|setting| self.line(&format!("option {setting};")))
+            .try_for_each(|option_entry| self.line(&format!("option {option_entry};")))
     }
 
     /// Returns the items in their original order, or sorted by `key` for the normalized form.
@@ -168,7 +169,7 @@ impl Printer<'_> {
     }
 
     fn line(&mut self, text: &str) -> Result<(), Invalid> {
-        if std::mem::take(&mut self.wants_gap) && !self.out.ends_with("{\n") {
+        if std::mem::take(&mut self.needs_blank_line) && !self.out.ends_with("{\n") {
             self.out.push('\n');
         }
         self.out.extend(std::iter::repeat_n("  ", self.depth).chain([text, "\n"]));
@@ -183,14 +184,14 @@ impl Printer<'_> {
 
     fn close(&mut self) -> Result<(), Invalid> {
         self.depth -= 1;
-        self.wants_gap = false;
+        self.needs_blank_line = false;
         self.line("}")
     }
 }
 
 /// Returns the options of a field or constant in brackets, or nothing.
-fn list(mut items: Vec<String>, settings: &[OptionEntry]) -> String {
-    items.extend(settings.iter().map(OptionEntry::to_string));
+fn list(mut items: Vec<String>, option_entries: &[OptionEntry]) -> String {
+    items.extend(option_entries.iter().map(OptionEntry::to_string));
     if items.is_empty() { String::new() } else { format!(" [{}]", items.join(", ")) }
 }
 

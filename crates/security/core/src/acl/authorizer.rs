@@ -118,11 +118,11 @@ impl Authorizer {
             return AuthorizationResult { allowed: false, rule: AuthorizationReason::NotReady };
         }
         let host = host.to_canonical();
-        let mut has_rules = false;
+        let mut has_acls = false;
         let mut allowing = None;
-        for rules in self.by_kind[resource.kind as usize].of(resource.name) {
-            has_rules = true;
-            for entry in rules.of(principal.as_str()).filter(|entry| entry.applies(host, operation)) {
+        for pattern_acls in self.by_kind[resource.kind as usize].of(resource.name) {
+            has_acls = true;
+            for entry in pattern_acls.of(principal.as_str()).filter(|entry| entry.applies(host, operation)) {
                 if !entry.allows {
                     return AuthorizationResult { allowed: false, rule: self.rule(entry) };
                 }
@@ -132,7 +132,7 @@ impl Authorizer {
         match allowing {
             Some(entry) => AuthorizationResult { allowed: true, rule: self.rule(entry) },
             None => AuthorizationResult {
-                allowed: !has_rules && self.options.allows_without_acls,
+                allowed: !has_acls && self.options.allows_without_acls,
                 rule: AuthorizationReason::Default,
             },
         }
@@ -162,8 +162,11 @@ impl Authorizer {
         let index = &self.by_kind[kind as usize];
         let applies = |entry: &&Entry| entry.covers(operation) && entry.applies(host, operation);
         index.allowing(principal.as_str()).filter(applies).any(|entry| {
-            let around = index.covering(&self.acls[entry.acl as usize]);
-            around.flat_map(|rules| rules.of(principal.as_str())).filter(applies).all(|entry| entry.allows)
+            let covering_patterns = index.covering(&self.acls[entry.acl as usize]);
+            covering_patterns
+                .flat_map(|pattern_acls| pattern_acls.of(principal.as_str()))
+                .filter(applies)
+                .all(|entry| entry.allows)
         })
     }
 }

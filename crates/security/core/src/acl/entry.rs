@@ -75,13 +75,13 @@ impl Entry {
 
     /// True if the ACL applies to this operation by a client at `host`.
     pub(super) fn applies(&self, host: IpAddr, operation: Operation) -> bool {
-        let here = match self.host {
+        let host_matches = match self.host {
             Host::Any => true,
             Host::One(address) => address == host,
             Host::Range(range) => range.contains(host),
             Host::None => false,
         };
-        here && (self.covers(operation) || self.allows && self.implies(operation))
+        host_matches && (self.covers(operation) || self.allows && self.implies(operation))
     }
 
     /// True if the ACL names the operation, or all operations.

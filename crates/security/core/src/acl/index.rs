@@ -66,20 +66,20 @@ struct Prefix {
     text: Box<str>,
     /// Position of the longest other pattern that this pattern begins with.
     parent: Option<usize>,
-    rules: PatternAcls,
+    acls: PatternAcls,
 }
 
 impl Prefixes {
     fn new(sorted: BTreeMap<&str, PatternAcls>) -> Self {
-        let mut found: Vec<Prefix> = Vec::with_capacity(sorted.len());
-        for (text, rules) in sorted {
-            let mut outer = found.len().checked_sub(1);
-            while let Some(at) = outer.filter(|at| !text.starts_with(&*found[*at].text)) {
-                outer = found[at].parent;
+        let mut patterns: Vec<Prefix> = Vec::with_capacity(sorted.len());
+        for (text, pattern_acls) in sorted {
+            let mut outer = patterns.len().checked_sub(1);
+            while let Some(at) = outer.filter(|at| !text.starts_with(&*patterns[*at].text)) {
+                outer = patterns[at].parent;
             }
-            found.push(Prefix { text: text.into(), parent: outer, rules });
+            patterns.push(Prefix { text: text.into(), parent: outer, acls: pattern_acls });
         }
-        Self { starts: found.iter().map(|prefix| start_of(&prefix.text)).collect(), patterns: found }
+        Self { starts: patterns.iter().map(|prefix| start_of(&prefix.text)).collect(), patterns }
     }
 
     /// Returns the ACLs of every pattern that the name begins with.
@@ -96,7 +96,7 @@ impl Prefixes {
         let similar = &all[smaller..smaller + same];
         let last = (smaller + similar.partition_point(|prefix| &*prefix.text <= name)).checked_sub(1);
         let walk = std::iter::successors(last.map(|at| &all[at]), |prefix| Some(&all[prefix.parent?]));
-        walk.filter(move |prefix| name.starts_with(&*prefix.text)).map(|prefix| &prefix.rules)
+        walk.filter(move |prefix| name.starts_with(&*prefix.text)).map(|prefix| &prefix.acls)
     }
 }
 
@@ -108,14 +108,14 @@ impl Index {
         let mut prefixes: BTreeMap<&str, PatternAcls> = BTreeMap::new();
         for (position, acl) in acls {
             let name = acl.resource_name.as_str();
-            let rules = match acl.pattern_type {
+            let pattern_acls = match acl.pattern_type {
                 LITERAL if name == WILDCARD => index.every.get_or_insert_default(),
                 LITERAL => index.exact.entry(name.into()).or_default(),
                 PREFIXED => prefixes.entry(name).or_default(),
                 _ => continue,
             };
             let entry = Entry::new(acl, position);
-            rules.add(acl, entry);
+            pattern_acls.add(acl, entry);
             if entry.allows {
                 index.allowing.add(acl, entry);
             }

@@ -30,7 +30,7 @@ impl AclReadiness {
     }
 
     /// Records that the latest image contains everything that was committed before this process started.
-    pub fn caught_up(&mut self) {
+    pub fn mark_caught_up(&mut self) {
         self.knows_acls = Some(true);
     }
 
@@ -92,7 +92,7 @@ mod tests {
     fn waits_for_first_record_when_first_leader_has_caught_up() {
         let mut completeness = AclReadiness::default();
         completeness.observe(&image(0), false);
-        completeness.caught_up();
+        completeness.mark_caught_up();
         assert!(!completeness.is_complete(&image(0)));
         completeness.observe(&image(25), false);
         assert!(completeness.is_complete(&image(25)));

@@ -32,22 +32,25 @@ impl ClientQuotas {
         self.of(QuotaType::Fetch).map_or(0, |usage| usage.charge(now, bytes as f64))
     }
 
-    /// Charges for the bytes of a consumer's Fetch response. `for_time` is the throttle time in milliseconds
-    /// that results from the client's request quota.
+    /// Charges for the bytes of a consumer's Fetch response. `request_throttle_ms` is the throttle time in
+    /// milliseconds that results from the client's request quota.
     ///
     /// A single batch can be larger than the whole quota window allows. A client that is within its quota
     /// still receives such a batch and is then throttled for longer, because it could otherwise never get
     /// past it.
     #[must_use]
-    pub fn charge_fetch(&self, now: Millis, bytes: usize, for_time: i32) -> FetchCharge {
+    pub fn charge_fetch(&self, now: Millis, bytes: usize, request_throttle_ms: i32) -> FetchCharge {
         let usage = self.of(QuotaType::Fetch);
         let bytes = bytes as f64;
-        let is_exception =
+        let is_oversized_allowed =
             usage.is_some_and(|usage| bytes > usage.window_capacity() && usage.throttle_ms(now) == 0);
-        let for_bytes = usage.map_or(0, |usage| usage.charge(now, bytes));
-        let (kind, throttle_ms) =
-            if for_bytes > for_time { (QuotaType::Fetch, for_bytes) } else { (QuotaType::Request, for_time) };
-        let is_refused = throttle_ms > 0 && !(is_exception && for_time == 0);
+        let bytes_throttle_ms = usage.map_or(0, |usage| usage.charge(now, bytes));
+        let (kind, throttle_ms) = if bytes_throttle_ms > request_throttle_ms {
+            (QuotaType::Fetch, bytes_throttle_ms)
+        } else {
+            (QuotaType::Request, request_throttle_ms)
+        };
+        let is_refused = throttle_ms > 0 && !(is_oversized_allowed && request_throttle_ms == 0);
         if let Some(usage) = usage
             && is_refused
         {

@@ -8,7 +8,7 @@ use ottla_types::Millis;
 /// Time in milliseconds after which the state of an unused group is deleted, as in Kafka.
 const EXPIRY_MS: i64 = 3_600_000;
 /// Interval in milliseconds between scans for unused groups.
-const SEARCH_MS: i64 = 60_000;
+const SCAN_INTERVAL_MS: i64 = 60_000;
 /// Maximum number of groups. Beyond it, the least recently used groups are evicted.
 pub(super) const MAX_GROUPS: usize = 10_000;
 /// Maximum total size of the group names in bytes. Beyond it, the least recently used groups are evicted.
@@ -38,20 +38,20 @@ pub(super) trait LastUsed {
 /// The state of each group. The map is bounded, because a client can send a new client id with every request.
 #[derive(Debug)]
 pub(super) struct QuotaGroupMap<T> {
-    held: HashMap<QuotaGroup, T>,
+    states: HashMap<QuotaGroup, T>,
     name_bytes: usize,
-    searched: Millis,
+    last_scan: Millis,
 }
 
 impl<T> Default for QuotaGroupMap<T> {
     fn default() -> Self {
-        Self { held: HashMap::new(), name_bytes: 0, searched: Millis::default() }
+        Self { states: HashMap::new(), name_bytes: 0, last_scan: Millis::default() }
     }
 }
 
 impl<T: LastUsed> QuotaGroupMap<T> {
     pub(super) fn iter(&self) -> impl Iterator<Item = (&QuotaGroup, &T)> {
-        self.held.iter()
+        self.states.iter()
     }
 
     /// Returns the state of a group, creating it with `new` on first use, and whether other groups were
@@ -62,44 +62,45 @@ impl<T: LastUsed> QuotaGroupMap<T> {
         now: Millis,
         new: impl FnOnce() -> T,
     ) -> (&mut T, bool) {
-        let mut has_forgotten = false;
-        if !self.held.contains_key(&group) {
-            has_forgotten = self.make_room(now);
+        let mut has_evicted = false;
+        if !self.states.contains_key(&group) {
+            has_evicted = self.make_room(now);
             self.name_bytes += group.name_bytes();
         }
-        (self.held.entry(group).or_insert_with(new), has_forgotten)
+        (self.states.entry(group).or_insert_with(new), has_evicted)
     }
 
     /// Deletes groups that were not used for an hour. Returns true if there were any.
     pub(super) fn forget_idle(&mut self, now: Millis) -> bool {
-        self.searched = now;
-        self.keep(|state| now.since(state.last_used()) < EXPIRY_MS)
+        self.last_scan = now;
+        self.retain(|state| now.since(state.last_used()) < EXPIRY_MS)
     }
 
     /// Prepares an insertion: deletes idle groups if a scan is due or the map is full, and evicts the least
     /// recently used half if it is still full. Returns true if any group was deleted.
     fn make_room(&mut self, now: Millis) -> bool {
-        let is_full = |groups: &Self| groups.held.len() >= MAX_GROUPS || groups.name_bytes >= MAX_NAME_BYTES;
-        if !is_full(self) && now.since(self.searched) < SEARCH_MS {
+        let is_full =
+            |groups: &Self| groups.states.len() >= MAX_GROUPS || groups.name_bytes >= MAX_NAME_BYTES;
+        if !is_full(self) && now.since(self.last_scan) < SCAN_INTERVAL_MS {
             return false;
         }
-        let has_forgotten = self.forget_idle(now);
+        let has_evicted = self.forget_idle(now);
         if !is_full(self) {
-            return has_forgotten;
+            return has_evicted;
         }
         // Evicting half of the groups at once keeps the amortized cost of an insertion constant.
-        let mut times: Vec<Millis> = self.held.values().map(T::last_used).collect();
+        let mut times: Vec<Millis> = self.states.values().map(T::last_used).collect();
         let middle = times.len() / 2;
         let (_, &mut median, _) = times.select_nth_unstable(middle);
-        self.keep(|state| state.last_used() > median)
+        self.retain(|state| state.last_used() > median)
     }
 
     /// Deletes the groups for which `is_kept` returns false. Returns true if there were any.
-    pub(super) fn keep(&mut self, is_kept: impl Fn(&T) -> bool) -> bool {
-        let before = self.held.len();
-        self.held.retain(|_, state| is_kept(state));
-        self.name_bytes = self.held.keys().map(QuotaGroup::name_bytes).sum();
-        self.held.len() < before
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&T) -> bool) -> bool {
+        let before = self.states.len();
+        self.states.retain(|_, state| is_kept(state));
+        self.name_bytes = self.states.keys().map(QuotaGroup::name_bytes).sum();
+        self.states.len() < before
     }
 }
 
@@ -139,6 +140,6 @@ mod tests {
             longest = longest.max(groups.name_bytes);
         }
         assert!(longest < MAX_NAME_BYTES + 33_000, "{longest}");
-        assert!(groups.held.contains_key(&client(&format!("999{}", "x".repeat(32_000)))));
+        assert!(groups.states.contains_key(&client(&format!("999{}", "x".repeat(32_000)))));
     }
 }

@@ -76,11 +76,11 @@ impl MutationQuotas {
         }
         let group = self.limits.group(&client.user, &client.client_id);
         let Some(rate) = self.limits.of_group(&group) else { return Ok(0) };
-        let most = rate * window.samples as f64 * window.sample_ms as f64 / 1000.0;
+        let capacity = rate * window.samples as f64 * window.sample_ms as f64 / 1000.0;
         let (bucket, _) =
-            self.buckets.get_or_insert(group, now, || TokenBucket { permits: most, updated: now });
+            self.buckets.get_or_insert(group, now, || TokenBucket { permits: capacity, updated: now });
         let seconds = now.since(bucket.updated).max(0) as f64 / 1000.0;
-        bucket.permits = (bucket.permits + rate * seconds).min(most);
+        bucket.permits = (bucket.permits + rate * seconds).min(capacity);
         bucket.updated = now;
         // The conversion saturates.
         let wait_ms = |permits: f64| (-permits / rate * 1000.0).round().max(0.0) as i32;

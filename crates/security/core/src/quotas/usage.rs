@@ -114,7 +114,7 @@ impl Usage {
     }
 
     /// Records that a client was told to wait.
-    pub fn throttled(&self, now: Millis, ms: i32) {
+    pub fn record_throttle(&self, now: Millis, ms: i32) {
         // A throttled client is not idle, so its state must not expire while it waits.
         self.last_used.fetch_max(now.plus(ms.into()).0, Ordering::Relaxed);
         let [sum, count] = &mut self.lock().throttled;
@@ -199,8 +199,8 @@ mod tests {
     fn averages_recent_throttle_times() {
         let usage = usage(1.0);
         assert!(usage.average_throttle_ms(Millis(0)).is_nan());
-        usage.throttled(Millis(0), 100);
-        usage.throttled(Millis(10), 300);
+        usage.record_throttle(Millis(0), 100);
+        usage.record_throttle(Millis(10), 300);
         assert_eq!(usage.average_throttle_ms(Millis(20)), 200.0);
         assert!(usage.average_throttle_ms(Millis(100_000)).is_nan());
     }

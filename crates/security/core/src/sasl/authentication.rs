@@ -144,7 +144,7 @@ impl Authentication {
     /// The mechanism is not enabled.
     pub fn handshake(
         &mut self,
-        rules: &SaslListener,
+        listener: &SaslListener,
         mechanism: &str,
         version: i16,
     ) -> Result<(), AuthenticationFailure> {
@@ -152,7 +152,7 @@ impl Authentication {
             let shown: String = mechanism.chars().take(MAX_LOGGED_CHARS).collect();
             AuthenticationFailure::new(format!("Unsupported SASL mechanism {}", shown.escape_debug()))
         };
-        let chosen = rules.mechanism(mechanism).ok_or_else(refuse)?.mechanism;
+        let chosen = listener.mechanism(mechanism).ok_or_else(refuse)?.mechanism;
         let framed = version >= 1;
         self.progress = match &self.session {
             Some(session) if session.mechanism != chosen => {
@@ -174,9 +174,9 @@ impl Authentication {
     /// Authentication has failed.
     pub fn token(
         &mut self,
-        rules: &SaslListener,
+        listener: &SaslListener,
         token: &[u8],
-        around: &SaslContext<'_>,
+        sasl_context: &SaslContext<'_>,
     ) -> Result<TokenResponse, AuthenticationFailure> {
         let failure = AuthenticationFailure::new;
         let (mechanism, exchange) = match &mut self.progress {
@@ -185,16 +185,17 @@ impl Authentication {
             Progress::Handshake | Progress::Done => return Err(failure("Unexpected SASL token".into())),
         };
         // The mechanism may have been disabled since the handshake.
-        let own = rules.mechanism(mechanism.name());
-        let own = own.ok_or_else(|| failure(format!("Unsupported SASL mechanism {}", mechanism.name())))?;
-        match exchange.step(token, own, around) {
+        let mechanism_config = listener.mechanism(mechanism.name());
+        let mechanism_config = mechanism_config
+            .ok_or_else(|| failure(format!("Unsupported SASL mechanism {}", mechanism.name())))?;
+        match exchange.step(token, mechanism_config, sasl_context) {
             Ok(Step::Challenge(token)) => Ok(TokenResponse { token, lifetime_ms: 0, problem: None }),
             Ok(Step::Refused(token, problem)) => {
                 Ok(TokenResponse { token, lifetime_ms: 0, problem: Some(problem) })
             }
             Ok(Step::Done(token, identity)) => {
-                let lifetime = lifetime(&identity, own.max_reauth_ms, around.wall);
-                self.succeed(mechanism, identity.principal, lifetime.map(|ms| around.now.plus(ms)))?;
+                let lifetime = lifetime(&identity, mechanism_config.max_reauth_ms, sasl_context.wall);
+                self.succeed(mechanism, identity.principal, lifetime.map(|ms| sasl_context.now.plus(ms)))?;
                 Ok(TokenResponse { token, lifetime_ms: lifetime.unwrap_or(0), problem: None })
             }
             Err(Refusal::Public(message)) => Err(failure(message)),

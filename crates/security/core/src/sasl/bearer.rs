@@ -24,20 +24,20 @@ impl Server {
     pub(super) fn step(
         &mut self,
         message: &[u8],
-        rules: &TokenValidationConfig,
-        around: &SaslContext<'_>,
+        config: &TokenValidationConfig,
+        sasl_context: &SaslContext<'_>,
     ) -> Result<Step, Refusal> {
-        if let Some(answer) = &self.refused {
+        if let Some(error_response) = &self.refused {
             // Kafka accepts another token here, which lets a client try any number of tokens without the
             // delay that follows a failed authentication.
             return Err(match message == [SEPARATOR as u8] {
-                true => Refusal::Public(answer.clone()),
+                true => Refusal::Public(error_response.clone()),
                 false => Refusal::LogOnly("the client did not acknowledge its token's rejection".into()),
             });
         }
         let malformed = || Refusal::LogOnly("Invalid OAUTHBEARER client first message".into());
         let (authorization_id, token) = parse(message).ok_or_else(malformed)?;
-        match jwt::check(token, rules, around.keys, around.wall) {
+        match jwt::check(token, config, sasl_context.keys, sasl_context.wall) {
             Ok(identity) => {
                 let user = identity.principal.name();
                 if !authorization_id.is_empty() && authorization_id != user {
@@ -51,19 +51,19 @@ impl Server {
                 Ok(Step::Done(Vec::new(), identity))
             }
             Err(error) => {
-                let answer = match error {
+                let error_response = match error {
                     TokenError::MissingScope(_) => {
-                        let scope = rules.required_scopes.join(" ");
+                        let scope = config.required_scopes.join(" ");
                         format!(r#"{{"status":"insufficient_scope", "scope":"{scope}"}}"#)
                     }
                     TokenError::NoKey(_) | TokenError::Invalid(_) => {
                         r#"{"status":"invalid_token"}"#.to_owned()
                     }
                 };
-                self.refused = Some(answer.clone());
+                self.refused = Some(error_response.clone());
                 // Report the problem now, because some clients close the connection instead of acknowledging
                 // it.
-                Ok(Step::Refused(answer.into(), error))
+                Ok(Step::Refused(error_response.into(), error))
             }
         }
     }
@@ -135,25 +135,28 @@ mod tests {
             refresh_ms: 1,
             backoff: ottla_types::Backoff::from_millis(1, 1),
         };
-        let rules = TokenValidationConfig { keys: Some(source), ..TokenValidationConfig::default() };
+        let config = TokenValidationConfig { keys: Some(source), ..TokenValidationConfig::default() };
         let image = Image::new();
-        let around = SaslContext::of(&image);
+        let sasl_context = SaslContext::of(&image);
         let token = jwt::unsigned_token(&BTreeMap::new(), Millis(0), 60);
         let mut server = Server::default();
-        let refused = server.step(&message(&token, &BTreeMap::new()), &rules, &around);
+        let refused = server.step(&message(&token, &BTreeMap::new()), &config, &sasl_context);
         assert!(matches!(refused, Ok(Step::Refused(_, TokenError::NoKey(_)))), "{refused:?}");
-        let answer = r#"{"status":"invalid_token"}"#;
-        assert_eq!(server.step(&confirmation(), &rules, &around), Err(Refusal::Public(answer.into())));
+        let error_response = r#"{"status":"invalid_token"}"#;
+        assert_eq!(
+            server.step(&confirmation(), &config, &sasl_context),
+            Err(Refusal::Public(error_response.into()))
+        );
     }
 
     #[test]
     fn fails_when_another_token_follows_a_refused_one() {
-        let rules = TokenValidationConfig { user_claim: "sub".into(), ..TokenValidationConfig::default() };
+        let config = TokenValidationConfig { user_claim: "sub".into(), ..TokenValidationConfig::default() };
         let image = Image::new();
         let claims = BTreeMap::from([("sub".to_owned(), Claim::Text("ann".into()))]);
         let send = |server: &mut Server, seconds| {
             let token = jwt::unsigned_token(&claims, Millis(0), seconds);
-            server.step(&message(&token, &BTreeMap::new()), &rules, &SaslContext::of(&image))
+            server.step(&message(&token, &BTreeMap::new()), &config, &SaslContext::of(&image))
         };
         assert!(matches!(send(&mut Server::default(), 60), Ok(Step::Done(..))));
         for seconds in [60, -60] {

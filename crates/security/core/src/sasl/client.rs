@@ -124,11 +124,11 @@ impl Client {
         let salted = hash.salted_password(&password.0, &first.salt, first.iterations);
         let without_proof = ClientFinal::write_without_proof(first.nonce);
         let challenge = str::from_utf8(challenge).expect("parsed as ASCII");
-        let covered = format!("{bare},{challenge},{without_proof}");
+        let auth_message = format!("{bare},{challenge},{without_proof}");
         let client_key = hash.client_key(&salted);
-        let signature = hash.hmac(&hash.digest(&client_key), covered.as_bytes());
+        let signature = hash.hmac(&hash.digest(&client_key), auth_message.as_bytes());
         let proof: Vec<u8> = client_key.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
-        let expected = hash.hmac(&hash.server_key(&salted), covered.as_bytes());
+        let expected = hash.hmac(&hash.server_key(&salted), auth_message.as_bytes());
         self.0 = State::Proven { signature: expected };
         Ok(format!("{without_proof},p={}", BASE64_STANDARD.encode(proof)).into_bytes())
     }

@@ -112,23 +112,25 @@ impl Exchange {
     pub(super) fn step(
         &mut self,
         token: &[u8],
-        rules: &SaslMechanismConfig,
-        around: &SaslContext<'_>,
+        config: &SaslMechanismConfig,
+        sasl_context: &SaslContext<'_>,
     ) -> Result<Step, Refusal> {
-        let most = match self {
+        let max_bytes = match self {
             Self::Plain | Self::Scram(_) => MAX_TOKEN,
             Self::Bearer(_) | Self::Kerberos(_) => MAX_TICKET,
         };
-        if token.len() > most {
-            return Err(Refusal::LogOnly(format!("the token has more than {most} bytes")));
+        if token.len() > max_bytes {
+            return Err(Refusal::LogOnly(format!("the token has more than {max_bytes} bytes")));
         }
         let missing = || Refusal::LogOnly("the mechanism is not configured".into());
         match self {
-            Self::Plain => plain::check(token, &rules.users),
-            Self::Scram(server) => server.step(token, rules, around),
-            Self::Bearer(server) => server.step(token, rules.bearer.as_ref().ok_or_else(missing)?, around),
+            Self::Plain => plain::check(token, &config.users),
+            Self::Scram(server) => server.step(token, config, sasl_context),
+            Self::Bearer(server) => {
+                server.step(token, config.bearer.as_ref().ok_or_else(missing)?, sasl_context)
+            }
             Self::Kerberos(server) => {
-                server.step(token, rules.kerberos.as_ref().ok_or_else(missing)?, around)
+                server.step(token, config.kerberos.as_ref().ok_or_else(missing)?, sasl_context)
             }
         }
     }

@@ -61,18 +61,18 @@ impl Server {
     pub(super) fn step(
         &mut self,
         token: &[u8],
-        rules: &KerberosServerConfig,
-        around: &SaslContext<'_>,
+        config: &KerberosServerConfig,
+        sasl_context: &SaslContext<'_>,
     ) -> Result<Step, Refusal> {
         let step = match std::mem::take(self) {
-            Self::New => around
+            Self::New => sasl_context
                 .kerberos
                 .ok_or_else(|| "this node has no Kerberos library".to_owned())
-                .and_then(|kerberos| kerberos.accept(&rules.identity))
+                .and_then(|kerberos| kerberos.accept(&config.identity))
                 .and_then(|context| self.negotiate(context, token)),
             Self::Negotiating(context) => self.negotiate(context, token),
             Self::Established(context) => self.offer(context),
-            Self::Offered(context) => choose(context, token, rules),
+            Self::Offered(context) => choose(context, token, config),
         };
         step.map_err(Refusal::LogOnly)
     }
@@ -80,13 +80,13 @@ impl Server {
     /// Passes a client token to the Kerberos library. If that establishes the context without a response for
     /// the client, the security layer is offered at once.
     fn negotiate(&mut self, mut context: Box<dyn SecurityContext>, token: &[u8]) -> Result<Step, String> {
-        let answer = context.step(token)?;
-        *self = match (context.is_established(), answer.is_empty()) {
+        let response = context.step(token)?;
+        *self = match (context.is_established(), response.is_empty()) {
             (false, _) => Self::Negotiating(context),
             (true, false) => Self::Established(context),
             (true, true) => return self.offer(context),
         };
-        Ok(Step::Challenge(answer))
+        Ok(Step::Challenge(response))
     }
 
     /// Offers "no security layer" as the only option.
@@ -102,7 +102,7 @@ impl Server {
 fn choose(
     mut context: Box<dyn SecurityContext>,
     token: &[u8],
-    rules: &KerberosServerConfig,
+    config: &KerberosServerConfig,
 ) -> Result<Step, String> {
     let message = context.unwrap(token)?;
     if message.len() < 4 || message[0] != NO_PROTECTION {
@@ -110,7 +110,7 @@ fn choose(
     }
     let (client, server) = context.principals()?;
     let realm = server.rsplit_once('@').map_or("", |(_, realm)| realm);
-    let user = KerberosNameRules::parse(&rules.local_rules).and_then(|names| names.user(&client, realm));
+    let user = KerberosNameRules::parse(&config.local_rules).and_then(|names| names.user(&client, realm));
     let user = user.map_err(|why| {
         format!("Failed to set name for '{client}' based on Kerberos authentication rules: {why}")
     })?;
@@ -211,11 +211,11 @@ mod tests {
     }
 
     fn step(server: &mut Server, token: &[u8]) -> Result<Step, Refusal> {
-        let rules =
+        let config =
             KerberosServerConfig { local_rules: vec!["DEFAULT".into()], ..KerberosServerConfig::default() };
         let image = Image::new();
-        let around = SaslContext { kerberos: Some(&Fake), ..SaslContext::of(&image) };
-        server.step(token, &rules, &around)
+        let sasl_context = SaslContext { kerberos: Some(&Fake), ..SaslContext::of(&image) };
+        server.step(token, &config, &sasl_context)
     }
 
     #[test]

@@ -49,7 +49,7 @@ impl From<&str> for TokenError {
 /// Checks a token. Returns the user and the time at which the token expires.
 pub(super) fn check(
     token: &str,
-    rules: &TokenValidationConfig,
+    config: &TokenValidationConfig,
     keys: &KeySets,
     wall: Millis,
 ) -> Result<Identity, TokenError> {
@@ -60,25 +60,25 @@ pub(super) fn check(
         return Err("the token does not have three parts".into());
     };
     let signed = &token[..header.len() + 1 + claims.len()];
-    let is_signed = rules.keys.is_some();
-    let header = object(header, is_signed)?;
-    let claims = object(claims, is_signed)?;
-    match &rules.keys {
+    let is_signed = config.keys.is_some();
+    let header = parse_object(header, is_signed)?;
+    let claims = parse_object(claims, is_signed)?;
+    match &config.keys {
         Some(source) => {
             check_signature(&header, signed, signature, keys.get(&source.url).map(|set| &**set))?;
-            well_formed::check_claims(&claims, rules)?;
-            check_origin(&claims, rules)?;
+            well_formed::check_claims(&claims, config)?;
+            check_origin(&claims, config)?;
         }
         None if signature.is_empty() && text(&header, "alg") == Some("none") => {}
         None => return Err("the token is signed, but this listener has no keys to verify it".into()),
     }
-    let expires = check_time(&claims, rules, wall)?;
-    check_scope(&claims, rules)?;
+    let expires = check_time(&claims, config, wall)?;
+    check_scope(&claims, config)?;
     // Kafka trims the user name only in signed tokens.
     let user =
-        text(&claims, &rules.user_claim).map(|user| if is_signed { well_formed::trim(user) } else { user });
+        text(&claims, &config.user_claim).map(|user| if is_signed { well_formed::trim(user) } else { user });
     let user = user.filter(|user| !user.trim().is_empty());
-    let user = user.ok_or_else(|| format!("the token has no claim {}", rules.user_claim))?;
+    let user = user.ok_or_else(|| format!("the token has no claim {}", config.user_claim))?;
     Ok(Identity { expires: Some(expires), ..Identity::user(user) })
 }
 
@@ -109,17 +109,17 @@ fn truncate_for_log(text: &str) -> String {
 }
 
 /// Checks the issuer and the audience, if expected values are configured.
-fn check_origin(claims: &Map<String, Value>, rules: &TokenValidationConfig) -> Result<(), TokenError> {
-    if let Some(issuer) = &rules.issuer
+fn check_origin(claims: &Map<String, Value>, config: &TokenValidationConfig) -> Result<(), TokenError> {
+    if let Some(issuer) = &config.issuer
         && text(claims, "iss") != Some(issuer.as_str())
     {
         return Err(format!("the issuer of the token is not {issuer}").into());
     }
     let audiences = list(claims, "aud");
-    if !rules.audiences.is_empty()
-        && !audiences.iter().any(|one| rules.audiences.iter().any(|own| own == one))
+    if !config.audiences.is_empty()
+        && !audiences.iter().any(|one| config.audiences.iter().any(|own| own == one))
     {
-        return Err(format!("the token is for {audiences:?}, and not for {:?}", rules.audiences).into());
+        return Err(format!("the token is for {audiences:?}, and not for {:?}", config.audiences).into());
     }
     Ok(())
 }
@@ -127,16 +127,16 @@ fn check_origin(claims: &Map<String, Value>, rules: &TokenValidationConfig) -> R
 /// Validates the time claims, and returns the time at which the token expires.
 fn check_time(
     claims: &Map<String, Value>,
-    rules: &TokenValidationConfig,
+    config: &TokenValidationConfig,
     wall: Millis,
 ) -> Result<Millis, TokenError> {
     let time = |name: &str| {
         claims.get(name).and_then(Value::as_f64).map(|seconds| Millis((seconds * 1000.0) as i64))
     };
-    let is_signed = rules.keys.is_some();
+    let is_signed = config.keys.is_some();
     let issued = time("iat");
     let expires = time("exp").ok_or("the token has no claim exp")?;
-    if wall.plus(-rules.clock_skew_ms) >= expires {
+    if wall.plus(-config.clock_skew_ms) >= expires {
         return Err("the token has expired".into());
     }
     if expires > wall.plus(MAX_LIFETIME_MS) {
@@ -153,17 +153,17 @@ fn check_time(
     }
     // As in Kafka, an `iat` in the future invalidates only unsigned tokens.
     let valid_from = if is_signed { time("nbf") } else { time("nbf").max(issued) };
-    if valid_from.is_some_and(|from| from > wall.plus(rules.clock_skew_ms)) {
+    if valid_from.is_some_and(|from| from > wall.plus(config.clock_skew_ms)) {
         return Err("the token is not valid yet".into());
     }
     Ok(expires)
 }
 
-fn check_scope(claims: &Map<String, Value>, rules: &TokenValidationConfig) -> Result<(), TokenError> {
-    let scopes = list(claims, &rules.scope_claim);
+fn check_scope(claims: &Map<String, Value>, config: &TokenValidationConfig) -> Result<(), TokenError> {
+    let scopes = list(claims, &config.scope_claim);
     let has =
-        |wanted: &&String| scopes.iter().any(|scope| scope.split_whitespace().any(|one| one == *wanted));
-    match rules.required_scopes.iter().find(|wanted| !has(wanted)) {
+        |required: &&String| scopes.iter().any(|scope| scope.split_whitespace().any(|one| one == *required));
+    match config.required_scopes.iter().find(|required| !has(required)) {
         Some(missing) => Err(TokenError::MissingScope(missing.clone())),
         None => Ok(()),
     }
@@ -191,7 +191,7 @@ pub fn unsigned_token(claims: &BTreeMap<String, Claim>, wall: Millis, seconds: i
 /// Returns the expiration time that a token claims, without verifying the token. `None` if it is malformed.
 pub fn expiry(token: &str) -> Option<Millis> {
     // Parse it like an unsigned token, which tolerates duplicate names.
-    let claims = object(token.split('.').nth(1)?, false).ok()?;
+    let claims = parse_object(token.split('.').nth(1)?, false).ok()?;
     claims.get("exp")?.as_f64().map(|seconds| Millis((seconds * 1000.0) as i64))
 }
 
@@ -207,7 +207,7 @@ pub fn token_in_response(text: &[u8]) -> Result<String, String> {
 }
 
 /// Parses the header or the claims. Like Kafka, this rejects duplicate member names only in signed tokens.
-fn object(part: &str, is_signed: bool) -> Result<Map<String, Value>, TokenError> {
+fn parse_object(part: &str, is_signed: bool) -> Result<Map<String, Value>, TokenError> {
     let malformed = "a part of the token is malformed";
     let json = BASE64_URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).map_err(|_| malformed)?;
     let object = serde_json::from_slice(&json).map_err(|_| malformed)?;

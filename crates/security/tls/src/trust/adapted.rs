@@ -54,7 +54,7 @@ impl<'a> AdaptedCertificate<'a> {
 
     /// Patches a copy in place. The parsers return slices of `original`, so the address of a slice gives the
     /// position of the byte to change.
-    fn new(original: &'a [u8], is_own: bool) -> Self {
+    fn new(original: &'a [u8], is_end_entity: bool) -> Self {
         let position = |part: &[u8]| part.as_ptr().addr() - original.as_ptr().addr();
         let signed = signed_part(original).unwrap_or(&original[..0]);
         let mut copy = original.to_vec();
@@ -63,7 +63,7 @@ impl<'a> AdaptedCertificate<'a> {
             if let Some(flag) = critical_policies(&extension) {
                 copy[position(flag)] = 0;
             }
-            if !is_own {
+            if !is_end_entity {
                 for name in hidden_constraints(&extension).unwrap_or_default() {
                     copy[position(name)] = X400_ADDRESS;
                 }
@@ -113,8 +113,8 @@ fn extensions(signed: &[u8]) -> Option<Vec<Vec<AnyRef<'_>>>> {
 /// Returns the byte of the `critical` flag, if the extension is `certificatePolicies`. As in Java, critical
 /// policies must not have qualifiers, because those are conditions that a person would have to read.
 fn critical_policies<'a>(extension: &[AnyRef<'a>]) -> Option<&'a [u8]> {
-    let [number, critical, value] = extension else { return None };
-    let policies = decode::<CertificatePolicies>(number, value)?;
+    let [oid, critical, value] = extension else { return None };
+    let policies = decode::<CertificatePolicies>(oid, value)?;
     if policies.0.iter().any(|policy| policy.policy_qualifiers.is_some()) {
         return None;
     }
@@ -123,15 +123,15 @@ fn critical_policies<'a>(extension: &[AnyRef<'a>]) -> Option<&'a [u8]> {
 
 /// Returns the byte of the flag `CA:TRUE`, if the extension is `basicConstraints`.
 fn ca_flag<'a>(extension: &[AnyRef<'a>]) -> Option<&'a [u8]> {
-    let [number, .., value] = extension else { return None };
-    decode::<BasicConstraints>(number, value)?;
+    let [oid, .., value] = extension else { return None };
+    decode::<BasicConstraints>(oid, value)?;
     set_flag(Vec::<AnyRef<'a>>::from_der(value.value()).ok()?.first()?)
 }
 
 /// Returns the URIs and email addresses with their tags, if the extension is `nameConstraints`.
 fn hidden_constraints<'a>(extension: &[AnyRef<'a>]) -> Option<Vec<&'a [u8]>> {
-    let [number, .., value] = extension else { return None };
-    decode::<NameConstraints>(number, value)?;
+    let [oid, .., value] = extension else { return None };
+    decode::<NameConstraints>(oid, value)?;
     let mut names = Vec::new();
     for subtrees in Vec::<AnyRef<'a>>::from_der(value.value()).ok()? {
         let mut rest = subtrees.value();
@@ -145,8 +145,8 @@ fn hidden_constraints<'a>(extension: &[AnyRef<'a>]) -> Option<Vec<&'a [u8]>> {
     Some(names)
 }
 
-fn decode<'a, T: AssociatedOid + Decode<'a>>(number: &AnyRef<'a>, value: &AnyRef<'a>) -> Option<T> {
-    number.decode_as::<ObjectIdentifier>().ok().filter(|number| *number == T::OID)?;
+fn decode<'a, T: AssociatedOid + Decode<'a>>(oid: &AnyRef<'a>, value: &AnyRef<'a>) -> Option<T> {
+    oid.decode_as::<ObjectIdentifier>().ok().filter(|oid| *oid == T::OID)?;
     T::from_der(value.value()).ok()
 }
 

@@ -70,10 +70,10 @@ fn with_wrong_signature(certificate: &[u8]) -> CertificateDer<'static> {
 
 /// Verifies `shown` against a self-signed root, bypassing the special rule for certificates that are
 /// themselves in the trust store.
-fn verify_with(root: &CertificateDer<'_>, shown: &CertificateDer<'_>, owner: PeerRole) -> Result<(), String> {
+fn verify_with(root: &CertificateDer<'_>, shown: &CertificateDer<'_>, role: PeerRole) -> Result<(), String> {
     let trust =
         TrustStore::new(vec![root.clone().into_owned()], provider().signature_verification_algorithms);
-    let shown = Chain { owner, end_entity: shown, intermediates: &[], now: in_year(2050) };
+    let shown = Chain { role, end_entity: shown, intermediates: &[], now: in_year(2050) };
     let result = chain::verify(&shown, &trust, &RevocationLists::default());
     result.map(drop).map_err(|error| error.to_string())
 }

@@ -83,7 +83,7 @@ fn similar_issuer(chain: &Chain<'_>, trust: &TrustStore) -> Option<&'static str>
     all.filter(|one| !is_self_issued(one)).find_map(|one| {
         let certificate = parse(one).ok()?;
         let issuer = certificate.tbs_certificate().issuer();
-        let text = loosely(issuer);
+        let text = normalized_name(issuer);
         let (name, may_sign) = trusted.get(&text).or_else(|| sent.get(&text))?;
         if name == issuer {
             return (!*may_sign).then_some(MAY_NOT_SIGN);
@@ -98,12 +98,12 @@ fn similar_issuer(chain: &Chain<'_>, trust: &TrustStore) -> Option<&'static str>
 fn subjects(certificates: &[CertificateDer<'_>]) -> Subjects {
     let entry = |one: &CertificateDer<'_>| {
         let name = parse(one).ok()?.tbs_certificate().subject().clone();
-        Some((loosely(&name), (name, is_ca(one))))
+        Some((normalized_name(&name), (name, is_ca(one))))
     };
     certificates.iter().filter_map(entry).collect()
 }
 
-fn loosely(name: &Name) -> String {
+fn normalized_name(name: &Name) -> String {
     distinguished_name(name).to_lowercase().replace([' ', '\\'], "")
 }
 

@@ -39,7 +39,7 @@ impl ExtendedKeyUsageValidator for &PathSearch<'_> {
             return Err(webpki::Error::MaximumPathBuildCallsExceeded);
         }
         let purposes = purposes.collect::<Result<Vec<_>, _>>()?;
-        match self.chain.owner {
+        match self.chain.role {
             // Java checks the usage only of the client's end-entity certificate, which `verify` does.
             PeerRole::Client => Ok(()),
             // Servers are often verified against the system's CAs, which rely on extended key usages to
@@ -74,7 +74,7 @@ pub(super) fn verify(
     if PublicKey::of(chain.end_entity).is_some_and(|key| is_short(&key)) {
         return Err(refusal("its RSA key has fewer than 2048 bits. Create a longer key"));
     }
-    if matches!(chain.owner, PeerRole::Client) {
+    if matches!(chain.role, PeerRole::Client) {
         check_client_usage(chain.end_entity).map_err(refusal)?;
     }
     Ok(constraints)
@@ -104,8 +104,8 @@ impl PathSearch<'_> {
         if has_colliding_copies(&all) {
             return Err(explain(webpki::Error::InvalidSignatureForPublicKey, chain, trust));
         }
-        let others: Vec<_> = all[1..].iter().map(|one| CertificateDer::from(&*one.copy)).collect();
-        let constraints = self.run(&all[0].copy, &others, Some(&all[..]))?;
+        let intermediates: Vec<_> = all[1..].iter().map(|one| CertificateDer::from(&*one.copy)).collect();
+        let constraints = self.run(&all[0].copy, &intermediates, Some(&all[..]))?;
         if all[0].hides_ca && !may_sign_handshakes(chain.end_entity) {
             return Err(refusal(
                 "it has CA:TRUE, and its key usage lacks digitalSignature. Issue it with that usage",
@@ -114,12 +114,12 @@ impl PathSearch<'_> {
         Ok(constraints)
     }
 
-    /// Lets webpki find and validate a path. `own` and `others` are the certificates of the chain, or their
-    /// adapted copies if `copies` is set.
+    /// Lets webpki find and validate a path. `end_entity` and `intermediates` are the certificates of the
+    /// chain, or their adapted copies if `copies` is set.
     fn run(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         copies: Option<&[AdaptedCertificate<'_>]>,
     ) -> Result<Constraints, Error> {
         let chain = self.chain;
@@ -137,16 +137,23 @@ impl PathSearch<'_> {
         // proposed.
         let last = Cell::new(None);
         let accept = |path: &VerifiedPath<'_>| {
-            let result = self.check(path, others);
-            let verdict = if result.is_ok() { Ok(()) } else { Err(webpki::Error::UnknownIssuer) };
+            let result = self.check(path, intermediates);
+            let webpki_result = if result.is_ok() { Ok(()) } else { Err(webpki::Error::UnknownIssuer) };
             last.set(Some(result));
-            verdict
+            webpki_result
         };
-        let parsed = EndEntityCert::try_from(own).map_err(|error| explain(error, chain, trust))?;
+        let parsed = EndEntityCert::try_from(end_entity).map_err(|error| explain(error, chain, trust))?;
         let now = chain.now;
-        let found =
-            parsed.verify_for_usage(&algorithms, &trust.anchors, others, now, self, None, Some(&accept));
-        match (found.err(), last.take()) {
+        let search_result = parsed.verify_for_usage(
+            &algorithms,
+            &trust.anchors,
+            intermediates,
+            now,
+            self,
+            None,
+            Some(&accept),
+        );
+        match (search_result.err(), last.take()) {
             (None, Some(Ok(constraints))) => Ok(constraints),
             (_, Some(Err(refused))) => Err(refused),
             _ if budget.is_exhausted() => Err(refusal(
@@ -156,14 +163,18 @@ impl PathSearch<'_> {
         }
     }
 
-    /// Performs the checks that webpki lacks, on the original certificates of a path. `others` are the
+    /// Performs the checks that webpki lacks, on the original certificates of a path. `intermediates` are the
     /// intermediates as they were passed to webpki.
-    fn check(&self, path: &VerifiedPath<'_>, others: &[CertificateDer<'_>]) -> Result<Constraints, Error> {
+    fn check(
+        &self,
+        path: &VerifiedPath<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Result<Constraints, Error> {
         let Self { chain, trust, lists, .. } = *self;
-        let own: &[u8] = chain.end_entity;
-        let mut originals = vec![own];
+        let end_entity: &[u8] = chain.end_entity;
+        let mut originals = vec![end_entity];
         for issuer in path.intermediate_certificates() {
-            let position = others.iter().position(|other| **other == *issuer.der());
+            let position = intermediates.iter().position(|other| **other == *issuer.der());
             let original: &[u8] = &chain.intermediates[position.ok_or(CertificateError::UnknownIssuer)?];
             if !is_ca(original) {
                 return Err(refusal(MAY_NOT_SIGN));

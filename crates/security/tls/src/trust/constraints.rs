@@ -27,8 +27,10 @@ impl Constraints {
         let mut all = Vec::new();
         for (position, issuer) in path.iter().enumerate().skip(1) {
             let issuer = parse(issuer)?;
-            let found = issuer.tbs_certificate().get_extension::<NameConstraints>();
-            let Some((_, constraints)) = found.map_err(|_| CertificateError::BadEncoding)? else { continue };
+            let extension = issuer.tbs_certificate().get_extension::<NameConstraints>();
+            let Some((_, constraints)) = extension.map_err(|_| CertificateError::BadEncoding)? else {
+                continue;
+            };
             // Java ignores the constraints of a trusted certificate, so the clients under it may have any
             // subject.
             let mut names = names_of(path[0], position + 1 < path.len())?;
@@ -92,7 +94,8 @@ impl Name {
     fn is_within(&self, base: &GeneralName, if_unclear: bool) -> Option<bool> {
         Some(match (self, base) {
             (Self::Host(host), GeneralName::DnsName(base)) => {
-                is_on(host, base.as_str()) || has_end(host, &format!(".{}", base.as_str()))
+                matches_domain(host, base.as_str())
+                    || ends_with_ignore_case(host, &format!(".{}", base.as_str()))
             }
             (Self::Address(address), GeneralName::IpAddress(base)) => {
                 let (network, mask) = base.as_bytes().split_at(base.as_bytes().len() / 2);
@@ -104,10 +107,10 @@ impl Name {
                 address.eq_ignore_ascii_case(base.as_str())
             }
             (Self::Email(address), GeneralName::Rfc822Name(base)) => {
-                is_on(without_user(address), base.as_str())
+                matches_domain(without_user(address), base.as_str())
             }
             (Self::Uri(host), GeneralName::UniformResourceIdentifier(base)) => {
-                host.as_ref().map_or(if_unclear, |host| is_on(host, base.as_str()))
+                host.as_ref().map_or(if_unclear, |host| matches_domain(host, base.as_str()))
             }
             _ => return None,
         })
@@ -119,8 +122,9 @@ impl Name {
 fn names_of(certificate: &[u8], with_subject: bool) -> Result<Vec<Name>, Error> {
     let certificate = parse(certificate)?;
     let certificate = certificate.tbs_certificate();
-    let found = certificate.get_extension::<SubjectAltName>().map_err(|_| CertificateError::BadEncoding)?;
-    let alternatives = found.map(|(_, names)| names.0).unwrap_or_default();
+    let extension =
+        certificate.get_extension::<SubjectAltName>().map_err(|_| CertificateError::BadEncoding)?;
+    let alternatives = extension.map(|(_, names)| names.0).unwrap_or_default();
     let convert = |name: &GeneralName| match name {
         GeneralName::Rfc822Name(address) => Some(Name::Email(address.as_str().to_owned())),
         GeneralName::UniformResourceIdentifier(uri) => {
@@ -130,7 +134,9 @@ fn names_of(certificate: &[u8], with_subject: bool) -> Result<Vec<Name>, Error> 
     };
     let mut names: Vec<_> = alternatives.iter().filter_map(convert).collect();
     if with_subject {
-        names.extend(common_name(certificate.subject()).and_then(|name| substitute(name, &alternatives)));
+        names.extend(
+            common_name(certificate.subject()).and_then(|name| common_name_as_host(name, &alternatives)),
+        );
     }
     if with_subject && alternatives.is_empty() {
         let addresses = certificate.subject().iter().filter(|attribute| attribute.oid == EMAIL_ADDRESS);
@@ -141,7 +147,7 @@ fn names_of(certificate: &[u8], with_subject: bool) -> Result<Vec<Name>, Error> 
 
 /// Returns the common name as a host or an IP address if it looks like one, unless the certificate has an
 /// alternative name of that kind.
-fn substitute(name: String, alternatives: &[GeneralName]) -> Option<Name> {
+fn common_name_as_host(name: String, alternatives: &[GeneralName]) -> Option<Name> {
     let has_hosts = alternatives.iter().any(|one| matches!(one, GeneralName::DnsName(_)));
     let has_addresses = alternatives.iter().any(|one| matches!(one, GeneralName::IpAddress(_)));
     // Java treats numbers such as 1234 as IP addresses.
@@ -156,8 +162,8 @@ fn substitute(name: String, alternatives: &[GeneralName]) -> Option<Name> {
 
 /// Returns the host of `scheme://user@host:port/path`. `None` if there is no plain host name.
 fn host_of(uri: &str) -> Option<&str> {
-    let place = uri.split_once(':')?.1.strip_prefix("//")?.split(['/', '?', '#']).next()?;
-    without_user(place).split(':').next().filter(|host| is_host(host))
+    let authority = uri.split_once(':')?.1.strip_prefix("//")?.split(['/', '?', '#']).next()?;
+    without_user(authority).split(':').next().filter(|host| is_host(host))
 }
 
 fn without_user(address: &str) -> &str {
@@ -174,15 +180,15 @@ fn is_host(name: &str) -> bool {
 
 /// True if `base` is the host itself, or a parent domain such as `.example.com`. An empty `base` matches
 /// every host.
-fn is_on(host: &str, base: &str) -> bool {
+fn matches_domain(host: &str, base: &str) -> bool {
     if base.is_empty() || base.starts_with('.') {
-        has_end(host, base)
+        ends_with_ignore_case(host, base)
     } else {
         host.eq_ignore_ascii_case(base)
     }
 }
 
-fn has_end(host: &str, end: &str) -> bool {
+fn ends_with_ignore_case(host: &str, end: &str) -> bool {
     let start = host.len().checked_sub(end.len());
     start.is_some_and(|start| host.as_bytes()[start..].eq_ignore_ascii_case(end.as_bytes()))
 }

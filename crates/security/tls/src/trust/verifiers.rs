@@ -60,10 +60,8 @@ impl ClientCertVerifier for ClientVerifier {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.verify(
-            &Chain { owner: PeerRole::Client, end_entity, intermediates: others, now },
-            &self.lists,
-        )?;
+        self.trust
+            .verify(&Chain { role: PeerRole::Client, end_entity, intermediates: others, now }, &self.lists)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -142,7 +140,7 @@ impl ServerCertVerifier for ServerVerifier {
             }
         } else {
             let constraints = self.trust.verify(
-                &Chain { owner: PeerRole::Server, end_entity, intermediates: others, now },
+                &Chain { role: PeerRole::Server, end_entity, intermediates: others, now },
                 &self.lists,
             )?;
             if self.checks_host_names {

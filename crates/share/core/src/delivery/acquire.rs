@@ -112,12 +112,13 @@ impl Acquisition {
             "records are acquired in order"
         );
         self.remaining -= length(&offsets);
-        let most = if let AcquireMode::Batches { range_size } = self.mode { range_size } else { i64::MAX };
+        let max_records =
+            if let AcquireMode::Batches { range_size } = self.mode { range_size } else { i64::MAX };
         match self.acquired.last_mut() {
             Some(last)
                 if last.offsets.end == offsets.start
                     && last.delivery_count == delivery_count
-                    && length(&last.offsets) < most =>
+                    && length(&last.offsets) < max_records =>
             {
                 last.offsets.end = offsets.end;
             }
@@ -192,34 +193,35 @@ impl SharePartition {
 
     /// Acquires records from the batch that `next_batch_request` requested. Returns true if any were
     /// acquired, in which case the batch must be sent to the member.
-    pub fn offer(&mut self, fetch: &mut Acquisition, wanted: BatchRequest, batch: &OfferedBatch) -> bool {
-        fetch.cursor = batch.offsets.end.max(wanted.from.saturating_add(1));
+    pub fn offer(&mut self, fetch: &mut Acquisition, request: BatchRequest, batch: &OfferedBatch) -> bool {
+        fetch.cursor = batch.offsets.end.max(request.from.saturating_add(1));
         let first_record = if batch.is_hidden { batch.offsets.end } else { batch.offsets.start };
-        if wanted.from < first_record {
-            self.skip(wanted.from..first_record);
+        if request.from < first_record {
+            self.skip(request.from..first_record);
         }
         if batch.is_hidden {
             // The batch's records may be held, but they block no key.
-            self.learn_keys(wanted.from, &BatchKeys { offsets: batch.offsets.clone(), hashes: Vec::new() });
+            self.learn_keys(request.from, &BatchKeys { offsets: batch.offsets.clone(), hashes: Vec::new() });
             return false;
         }
         // A loaded state can end in the middle of the batch. Learn those keys first, because records that
         // turn out to be blocked free capacity for the remainder of the batch.
         if let Some(keys) = batch.keys.as_ref().filter(|keys| keys.offsets.start < self.records.end()) {
-            self.learn_keys(wanted.from, keys);
+            self.learn_keys(request.from, keys);
         }
         self.admit(fetch, &batch.offsets);
         if let Some(keys) = &batch.keys {
-            self.learn_keys(wanted.from, keys);
+            self.learn_keys(request.from, keys);
         }
         let end = self.keys.as_ref().map_or(Offset::MAX, |keys| keys.known_end).min(batch.offsets.end);
-        let found = self.records.active_within(batch.offsets.start.max(wanted.from)..end);
-        let deliverable = found.filter(|(_, entry)| entry.is_deliverable());
+        let active = self.records.active_within(batch.offsets.start.max(request.from)..end);
+        let deliverable = active.filter(|(_, entry)| entry.is_deliverable());
         let ranges: Vec<_> = deliverable.map(|(offsets, entry)| (offsets, entry.delivery_count)).collect();
-        let mut is_needed = false;
+        let mut has_acquired = false;
         for (offsets, count) in ranges {
-            let most = self.acquirable(offsets.start, count, fetch.follows_records).min(length(&offsets));
-            if most == 0 {
+            let max_records =
+                self.acquirable(offsets.start, count, fetch.follows_records).min(length(&offsets));
+            if max_records == 0 {
                 continue;
             }
             if !self.narrow(fetch, offsets.start, count, length(&batch.offsets)) {
@@ -227,14 +229,14 @@ impl SharePartition {
                 break;
             }
             let is_exact = fetch.mode == AcquireMode::Records || fetch.suspect_delivery_count.is_some();
-            let taken = if is_exact { fetch.remaining.min(most) } else { most };
+            let taken = if is_exact { fetch.remaining.min(max_records) } else { max_records };
             if taken <= 0 {
                 break;
             }
             self.lock(fetch, offsets.start..offsets.start + taken, count.saturating_add(1));
-            is_needed = true;
+            has_acquired = true;
         }
-        is_needed
+        has_acquired
     }
 
     /// Returns the next offset from `cursor` on that a fetch should read: the first deliverable record, or
@@ -254,8 +256,9 @@ impl SharePartition {
         if deliverable.as_ref().is_some_and(|(_, entry)| self.lacks_lock(entry.delivery_count)) {
             return None;
         }
-        let found = deliverable.map(|(offsets, _)| offsets.start).or_else(|| self.first_open(known_end));
-        found.or_else(|| (cursor <= end && self.remaining_capacity() > 0).then_some(end))
+        let next_offset =
+            deliverable.map(|(offsets, _)| offsets.start).or_else(|| self.first_open(known_end));
+        next_offset.or_else(|| (cursor <= end && self.remaining_capacity() > 0).then_some(end))
     }
 
     /// Returns how many deliverable records with the delivery count `count` a fetch may acquire at `offset`.
@@ -264,7 +267,7 @@ impl SharePartition {
     }
 
     /// Returns the delivery count from which fetches of the record at `offset` are narrowed to fewer records.
-    fn threshold(&self, offset: Offset) -> i16 {
+    fn narrowing_threshold(&self, offset: Offset) -> i16 {
         let limit = self.settings.delivery_limit;
         // Kafka never narrows a second delivery, even if it is the last one, and its tests rely on that for
         // released records. This is safe for them, because a record that was explicitly released has not
@@ -275,7 +278,7 @@ impl SharePartition {
 
     /// True if the next delivery is a narrowed last attempt, which must be the only record in its response.
     fn must_be_alone(&self, offset: Offset, count: i16) -> bool {
-        count >= self.threshold(offset).max(self.settings.delivery_limit - 1)
+        count >= self.narrowing_threshold(offset).max(self.settings.delivery_limit - 1)
     }
 
     pub(super) fn first_open(&self, from: Offset) -> Option<Offset> {
@@ -285,15 +288,15 @@ impl SharePartition {
     /// Adds the new records of a batch to the in-flight window. As in Kafka, capacity for one record is
     /// enough to admit the whole batch.
     fn admit(&mut self, fetch: &mut Acquisition, batch: &Range<Offset>) {
-        let numbers = self.records.numbers();
-        let room = self.remaining_capacity();
-        if room <= 0 || !batch.contains(&numbers.end) {
+        let stats = self.records.stats();
+        let capacity = self.remaining_capacity();
+        if capacity <= 0 || !batch.contains(&stats.end) {
             return;
         }
         if fetch.mode == AcquireMode::Records && self.keys.is_none() {
-            fetch.remaining = fetch.remaining.min(room + (numbers.end - batch.start.max(numbers.start)));
+            fetch.remaining = fetch.remaining.min(capacity + (stats.end - batch.start.max(stats.start)));
         }
-        self.records.extend_to(batch.end.min(numbers.end.saturating_add(self.batch_capacity())));
+        self.records.extend_to(batch.end.min(stats.end.saturating_add(self.batch_capacity())));
     }
 
     /// Registers the keys of a batch, and blocks each record that has an earlier open record with the same
@@ -312,8 +315,8 @@ impl SharePartition {
         for &(offset, hash) in batch.hashes.iter().filter(|(offset, _)| new.contains(offset)) {
             // New records form a single range, so one lookup serves them all.
             if !open.contains(&offset) {
-                let found = self.records.at(offset).filter(|(_, entry)| entry.is_open());
-                open = found.map_or(0..0, |(offsets, _)| offsets.clone());
+                let open_range = self.records.at(offset).filter(|(_, entry)| entry.is_open());
+                open = open_range.map_or(0..0, |(offsets, _)| offsets.clone());
             }
             if open.contains(&offset) && keys.add(offset, hash) {
                 blocked.push(offset);
@@ -328,7 +331,7 @@ impl SharePartition {
     /// record does not use up the delivery attempts of its neighbors. Returns false if the records at
     /// `offset` must be left for another fetch.
     fn narrow(&mut self, fetch: &mut Acquisition, offset: Offset, count: i16, batch_length: i64) -> bool {
-        let threshold = self.threshold(offset);
+        let threshold = self.narrowing_threshold(offset);
         let suspects = (count >= threshold).then_some(count);
         if !fetch.acquired.is_empty() || suspects.is_none() {
             return fetch.suspect_delivery_count == suspects;
@@ -340,9 +343,9 @@ impl SharePartition {
         }
         let neighbours = length(&self.suspected).max(batch_length);
         // Halve the number of records with each delivery from the threshold on.
-        let most = if is_last { 1 } else { (neighbours >> (count - threshold + 1).min(62)).max(1) };
+        let max_records = if is_last { 1 } else { (neighbours >> (count - threshold + 1).min(62)).max(1) };
         fetch.suspect_delivery_count = suspects;
-        fetch.remaining = fetch.remaining.min(most);
+        fetch.remaining = fetch.remaining.min(max_records);
         true
     }
 

@@ -40,7 +40,7 @@ pub(super) struct Entry {
     pub(super) state: State,
     /// Number of deliveries.
     pub(super) delivery_count: i16,
-    pub(super) storage: WriteStatus,
+    pub(super) write_status: WriteStatus,
     /// True while an earlier record of the same key is open.
     pub(super) is_blocked: bool,
 }
@@ -50,7 +50,7 @@ impl Entry {
     pub(super) const FINISHED: Self = Self::stored(State::Finished(RecordState::Archived), 0);
 
     pub(super) const fn stored(state: State, count: i16) -> Self {
-        Self { state, delivery_count: count, storage: WriteStatus::Stored, is_blocked: false }
+        Self { state, delivery_count: count, write_status: WriteStatus::Stored, is_blocked: false }
     }
 
     /// Returns the entry with a new state that must be persisted.
@@ -58,7 +58,7 @@ impl Entry {
         Self {
             state,
             delivery_count: self.delivery_count,
-            storage: WriteStatus::Changed,
+            write_status: WriteStatus::Changed,
             is_blocked: self.is_blocked,
         }
     }
@@ -68,7 +68,7 @@ impl Entry {
         Self {
             state,
             delivery_count: self.delivery_count,
-            storage: self.storage,
+            write_status: self.write_status,
             is_blocked: self.is_blocked,
         }
     }
@@ -83,7 +83,7 @@ impl Entry {
     }
 
     pub(super) fn is_deliverable(&self) -> bool {
-        self.state == State::Available && self.storage == WriteStatus::Stored && !self.is_blocked
+        self.state == State::Available && self.write_status == WriteStatus::Stored && !self.is_blocked
     }
 
     /// True if a delivery of this unfinished record has failed.
@@ -97,7 +97,7 @@ impl Entry {
 
     /// True if the record is inactive: no fetch, acknowledgement or state write can currently affect it.
     pub(super) fn is_inactive(&self) -> bool {
-        self.storage == WriteStatus::Stored
+        self.write_status == WriteStatus::Stored
             && match self.state {
                 State::Finished(_) | State::Waiting(_) => true,
                 State::Available => self.is_blocked,

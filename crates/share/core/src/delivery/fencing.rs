@@ -37,8 +37,8 @@ impl SharePartition {
     /// group that was deleted and recreated may have the same state epoch and start offset as before, and is
     /// recognized by having no finished records.
     #[must_use]
-    pub fn is_replaced(&self, before: ConfirmedState, answer: Result<StateSummary, ErrorCode>) -> bool {
-        let stored = match answer {
+    pub fn is_replaced(&self, before: ConfirmedState, summary: Result<StateSummary, ErrorCode>) -> bool {
+        let stored = match summary {
             Ok(stored) => stored,
             Err(code) => return !is_retriable(code),
         };
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn is_replaced_when_epoch_differs_or_error_lasts() {
         let core = loaded();
-        let is_replaced = |answer| core.is_replaced(core.confirmed(), answer);
+        let is_replaced = |summary| core.is_replaced(core.confirmed(), summary);
         assert!(!is_replaced(Ok(SUMMARY)));
         assert!(is_replaced(Ok(StateSummary { state_epoch: 4, ..SUMMARY })));
         assert!(!is_replaced(Err(ErrorCode::NOT_COORDINATOR)));
@@ -91,7 +91,7 @@ mod tests {
         let before = core.confirmed();
         core.follow_log_start(12);
         core.take_write();
-        core.written(false);
+        core.on_write_finished(false);
         let is_replaced = |start| core.is_replaced(before, Ok(StateSummary { start, ..SUMMARY }));
         assert_eq!([9, 10, 12, 13].map(is_replaced), [true, false, false, true]);
     }
@@ -101,7 +101,7 @@ mod tests {
         let mut core = loaded();
         core.follow_log_start(12);
         core.take_write();
-        core.written(true);
+        core.on_write_finished(true);
         let summary = |finished| Ok(StateSummary { start: 12, finished, ..SUMMARY });
         assert_eq!([0, 1].map(|count| core.is_replaced(core.confirmed(), summary(count))), [true, false]);
     }

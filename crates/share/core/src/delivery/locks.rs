@@ -59,15 +59,16 @@ impl SharePartition {
         self.take_back(ctx.now, (ctx.rng)(), |lock| *lock.member == *member) > 0
     }
 
-    /// Treats the deliveries whose locks match `is_over` as failed, without an acknowledgement. Returns the
-    /// number of records.
-    fn take_back(&mut self, now: Millis, random: u64, is_over: impl Fn(&Lock) -> bool) -> i64 {
+    /// Treats the deliveries whose locks match `should_release` as failed, without an acknowledgement.
+    /// Returns the number of records.
+    fn take_back(&mut self, now: Millis, random: u64, should_release: impl Fn(&Lock) -> bool) -> i64 {
         let settings = self.settings.clone();
-        let unanswered = self.records.active().filter(|(_, entry)| entry.lock().is_some_and(&is_over));
+        let unacknowledged =
+            self.records.active().filter(|(_, entry)| entry.lock().is_some_and(&should_release));
         self.unacknowledged_end =
-            unanswered.map(|(offsets, _)| offsets.end).fold(self.unacknowledged_end, Offset::max);
+            unacknowledged.map(|(offsets, _)| offsets.end).fold(self.unacknowledged_end, Offset::max);
         self.change(ALL, |entry| {
-            entry.lock().is_some_and(&is_over).then(|| retry(entry, &settings, now, random))
+            entry.lock().is_some_and(&should_release).then(|| retry(entry, &settings, now, random))
         })
     }
 
@@ -78,7 +79,7 @@ impl SharePartition {
         let deadline = &mut self.deadline;
         let changed = self.records.update_active(offsets, |entry| {
             let new = change(entry)?;
-            *has_changes |= new.storage == WriteStatus::Changed;
+            *has_changes |= new.write_status == WriteStatus::Changed;
             *deadline = deadline.iter().copied().chain(end_of(&new)).min();
             Some(new)
         });

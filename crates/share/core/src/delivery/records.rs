@@ -83,7 +83,7 @@ impl Records {
         self.end
     }
 
-    pub(super) fn numbers(&self) -> DeliveryStats {
+    pub(super) fn stats(&self) -> DeliveryStats {
         let RecordCounts { open, delivered, archiving, waiting, blocked, .. } = self.counts;
         let ranges = self.active.len() + self.inactive.len();
         DeliveryStats {
@@ -183,7 +183,7 @@ impl Records {
             if is_inactive && let State::Waiting(until) = new.state {
                 self.waits.insert((until, range.start, range.end));
             }
-            if new.storage != WriteStatus::Stored {
+            if new.write_status != WriteStatus::Stored {
                 self.unstored = hull(self.unstored(), range.clone());
             }
             self.map(is_inactive).insert(range, new);
@@ -200,13 +200,14 @@ impl Records {
         self.unstored.clone()
     }
 
-    /// Moves all entries with the persistence status `from` to the status `storage`.
-    pub(super) fn set_storage(&mut self, from: WriteStatus, storage: WriteStatus) {
+    /// Moves all entries with the persistence status `from` to the status `write_status`.
+    pub(super) fn set_write_status(&mut self, from: WriteStatus, write_status: WriteStatus) {
         self.update_active(self.unstored(), |it| {
-            (it.storage == from).then(|| Entry { storage, ..it.clone() })
+            (it.write_status == from).then(|| Entry { write_status, ..it.clone() })
         });
-        let left =
-            self.active_within(self.unstored()).filter(|(_, entry)| entry.storage != WriteStatus::Stored);
+        let left = self
+            .active_within(self.unstored())
+            .filter(|(_, entry)| entry.write_status != WriteStatus::Stored);
         self.unstored = left.map(|(offsets, _)| offsets).fold(0..0, hull);
     }
 
@@ -234,11 +235,14 @@ impl Records {
             self.start = first.end;
             self.inactive.remove(first);
         }
-        debug_assert!(self.numbers().ranges > MAX_CHECKED || self.is_counted(), "wrong counts: {self:?}");
+        debug_assert!(
+            self.stats().ranges > MAX_CHECKED || self.has_consistent_counts(),
+            "wrong counts: {self:?}"
+        );
     }
 
     /// True if each offset has one entry, and the counts agree with the entries.
-    fn is_counted(&self) -> bool {
+    fn has_consistent_counts(&self) -> bool {
         let mut counts = RecordCounts::default();
         let mut all = 0;
         for (offsets, entry) in self.active.iter().chain(self.inactive.iter()) {

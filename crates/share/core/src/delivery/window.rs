@@ -71,11 +71,11 @@ impl SharePartition {
     /// Returns the estimated memory in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
-        let numbers = self.stats();
+        let stats = self.stats();
         // Later fetches read the keys of a loaded state regardless of free memory, so count them in advance.
         let lacks_keys = self.keys.as_ref().is_some_and(|keys| self.first_open(keys.known_end).is_some());
-        let expected_runs = if lacks_keys { numbers.open.min(MAX_STATE_ENTRIES) as usize } else { 0 };
-        (numbers.ranges + self.key_runs().max(expected_runs)) * ENTRY_BYTES
+        let expected_runs = if lacks_keys { stats.open.min(MAX_STATE_ENTRIES) as usize } else { 0 };
+        (stats.ranges + self.key_runs().max(expected_runs)) * ENTRY_BYTES
     }
 
     /// True if more records are open than the lock limit allows, so that the share partition depends on the
@@ -93,14 +93,14 @@ impl SharePartition {
 
     /// Returns diagnostics for operators. The cost grows with the number of active records and of keys.
     #[must_use]
-    pub fn obstacles(&self) -> DeliveryDiagnostics {
+    pub fn diagnostics(&self) -> DeliveryDiagnostics {
         let count = |test: fn(&Entry) -> bool| -> i64 {
             self.records.active().filter(|(_, entry)| test(entry)).map(|(offsets, _)| length(offsets)).sum()
         };
         let busiest =
             self.keys.as_ref().and_then(|keys| keys.blocking_records().max_by_key(|(_, waiting)| *waiting));
         let has_failed = |offset| self.records.at(offset).is_some_and(|(_, entry)| entry.has_failed());
-        let (room, limit) = self.tightest_limit();
+        let (capacity, limit) = self.tightest_limit();
         let advances = count(|entry| matches!(entry.state, State::Finished(_))) > 0
             || self
                 .records
@@ -115,7 +115,7 @@ impl SharePartition {
                 waiting,
                 has_failed: has_failed(offset),
             }),
-            limit: (room <= 0 && !advances).then_some(limit),
+            limit: (capacity <= 0 && !advances).then_some(limit),
         }
     }
 
@@ -151,30 +151,30 @@ impl SharePartition {
     /// Returns the number of further records that may be opened, which can be negative, and the limit that
     /// determines this number.
     fn tightest_limit(&self) -> (i64, WindowLimit) {
-        let numbers = self.stats();
+        let stats = self.stats();
         let max_locks = self.settings.max_locks.min(MAX_ACTIVE_RECORDS);
         if !self.settings.has_unbounded_span() {
-            (max_locks - (numbers.end - numbers.start), WindowLimit::Span)
-        } else if self.state_entries() >= MAX_STATE_ENTRIES || numbers.blocked >= MAX_BLOCKED {
+            (max_locks - (stats.end - stats.start), WindowLimit::Span)
+        } else if self.state_entries() >= MAX_STATE_ENTRIES || stats.blocked >= MAX_BLOCKED {
             (0, WindowLimit::Waiting)
         } else if !self.has_memory && self.active_records() < max_locks {
-            (max_locks - numbers.open, WindowLimit::Memory)
+            (max_locks - stats.open, WindowLimit::Memory)
         } else {
             (max_locks - self.active_records(), WindowLimit::Locks)
         }
     }
 
     fn active_records(&self) -> i64 {
-        let numbers = self.stats();
-        numbers.open - numbers.waiting - numbers.blocked
+        let stats = self.stats();
+        stats.open - stats.waiting - stats.blocked
     }
 
     /// Returns an upper bound for the number of persisted state batches, whatever the outcome of the acquired
     /// records.
     fn stored_batches(&self) -> i64 {
-        let numbers = self.stats();
+        let stats = self.stats();
         // Adjacent finished ranges merge, so at most every second range is a finished one.
-        numbers.ranges as i64 / 2 + numbers.delivered
+        stats.ranges as i64 / 2 + stats.delivered
     }
 
     fn state_entries(&self) -> i64 {

@@ -38,14 +38,14 @@ impl SharePartition {
     /// True if some changes are neither persisted nor part of the write in flight.
     #[must_use]
     pub fn needs_write(&self) -> bool {
-        self.has_changes || self.records.start() > self.writing.unwrap_or(self.stored_start)
+        self.has_changes || self.records.start() > self.start_in_flight.unwrap_or(self.stored_start)
     }
 
     /// Returns all changes since the last write, or `None` if there are none or if the last write has not
-    /// been completed with [`written`](Self::written). Because only one write is in flight, acknowledgements
-    /// are batched under load.
+    /// been completed with [`on_write_finished`](Self::on_write_finished). Because only one write is in
+    /// flight, acknowledgements are batched under load.
     pub fn take_write(&mut self) -> Option<StateWrite> {
-        if self.writing.is_some() || !self.needs_write() {
+        if self.start_in_flight.is_some() || !self.needs_write() {
             return None;
         }
         let DeliveryStats { end, open, .. } = self.stats();
@@ -56,13 +56,13 @@ impl SharePartition {
         let mut finished = end - start - open;
         for (offsets, entry) in self.records.active_within(self.records.unstored()) {
             finished += if is_unfinished(entry) { 0 } else { length(&offsets) };
-            if entry.storage == WriteStatus::Changed && offsets.start >= start {
+            if entry.write_status == WriteStatus::Changed && offsets.start >= start {
                 push(&mut batches, self.batch_of(offsets, entry));
             }
         }
-        self.records.set_storage(WriteStatus::Changed, WriteStatus::Writing);
+        self.records.set_write_status(WriteStatus::Changed, WriteStatus::Writing);
         self.has_changes = false;
-        self.writing = Some(start);
+        self.start_in_flight = Some(start);
         debug_assert!(start >= self.sent_start, "a finished record never opens again");
         self.sent_start = start;
         self.has_sent_finished = finished > 0;
@@ -79,20 +79,20 @@ impl SharePartition {
 
     /// Completes the write from [`take_write`](Self::take_write). If it failed, its changes are included in
     /// the next one.
-    pub fn written(&mut self, is_stored: bool) {
-        let Some(start) = self.writing.take() else { return };
+    pub fn on_write_finished(&mut self, is_stored: bool) {
+        let Some(start) = self.start_in_flight.take() else { return };
         if !is_stored {
-            self.records.set_storage(WriteStatus::Writing, WriteStatus::Changed);
+            self.records.set_write_status(WriteStatus::Writing, WriteStatus::Changed);
             self.has_changes = true;
             return;
         }
         self.stored_start = start;
         self.has_stored_finished = self.has_sent_finished;
         let finished = self.records.update_active(self.records.unstored(), |entry| {
-            (entry.storage == WriteStatus::Writing && matches!(entry.state, State::Finished(_)))
+            (entry.write_status == WriteStatus::Writing && matches!(entry.state, State::Finished(_)))
                 .then_some(Entry::FINISHED)
         });
-        self.records.set_storage(WriteStatus::Writing, WriteStatus::Stored);
+        self.records.set_write_status(WriteStatus::Writing, WriteStatus::Stored);
         self.after_finishing(&finished);
     }
 
@@ -101,14 +101,14 @@ impl SharePartition {
     #[must_use]
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
         let mut letters = Vec::new();
-        let mut room = MAX_DEAD_LETTERS.min(self.records.numbers().archiving);
+        let mut remaining = MAX_DEAD_LETTERS.min(self.records.stats().archiving);
         for (offsets, entry) in self.records.active() {
-            if room == 0 {
+            if remaining == 0 {
                 break;
             }
-            if let (State::Archiving(cause), WriteStatus::Stored) = (&entry.state, entry.storage) {
-                let offsets = offsets.start..offsets.start + length(offsets).min(room);
-                room -= length(&offsets);
+            if let (State::Archiving(cause), WriteStatus::Stored) = (&entry.state, entry.write_status) {
+                let offsets = offsets.start..offsets.start + length(offsets).min(remaining);
+                remaining -= length(&offsets);
                 letters.push(DeadLetter { offsets, delivery_count: entry.delivery_count, cause: *cause });
             }
         }

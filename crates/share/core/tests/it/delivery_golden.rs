@@ -15,8 +15,8 @@
 //! - `parse [renew=true] RANGE/TYPES...`: checks the batches of a request. Each digit is one type.
 //! - `close MEMBER`: ends a session. `tick MS`: lets time pass. `random NUMBER`: fixes the random numbers.
 //! - `archive [before=OFFSET]`: reports the pending dead letters as written.
-//! - `slow`: writes no longer succeed at once. `written`, `failed` and `timed-out` end the pending one. A
-//!   write that has timed out is stored, but the leader does not know that.
+//! - `slow`: writes no longer succeed at once. `on_write_finished`, `failed` and `timed-out` end the pending
+//!   one. A write that has timed out is stored, but the leader does not know that.
 //! - `show`: prints the numbers, the pending dead letters and the stored state.
 
 use std::{error::Error, ops::Range, path::Path, str::FromStr, sync::Arc};
@@ -247,7 +247,7 @@ impl Leader {
         if how != "failed" {
             self.store.write(&write);
         }
-        self.core()?.written(how == "written");
+        self.core()?.on_write_finished(how == "written");
         Ok(())
     }
 

@@ -56,7 +56,7 @@ impl Group {
             let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut || 0 };
             self.core.acknowledge(&mut ctx, "a", &answers).expect("the member holds the records");
             self.store.write(&self.core.take_write().expect("the records have changed"));
-            self.core.written(true);
+            self.core.on_write_finished(true);
         }
     }
 }
@@ -65,7 +65,7 @@ impl Group {
 fn goes_on_when_more_records_wait_than_may_be_locked() {
     let mut group = Group::new(10_000, |_| None);
     assert_eq!(group.work(|at| at % 4 == 0), 7_500);
-    assert_eq!((group.core.stats().waiting, group.core.obstacles().limit), (2_500, None));
+    assert_eq!((group.core.stats().waiting, group.core.diagnostics().limit), (2_500, None));
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn needs_little_memory_when_one_key_has_a_long_run() {
     let mut group = Group::new(61_000, |at| Some((at - 59_999).max(0) as u64));
     assert_eq!(group.work(|at| at == 0), 1_000);
     assert_eq!(
-        group.core.obstacles().key,
+        group.core.diagnostics().key,
         Some(BlockingKey { offset: 0, waiting: 59_999, has_failed: true })
     );
     assert!(group.core.memory() < 1_000);
@@ -83,7 +83,10 @@ fn needs_little_memory_when_one_key_has_a_long_run() {
 fn counts_waiting_records_as_locks_when_memory_is_short() {
     let mut group = Group::new(6_000, |at| (at % 2 == 0).then_some(0));
     group.core.set_has_memory(false);
-    assert_eq!((group.work(|at| at == 0), group.core.obstacles().limit), (2_000, Some(WindowLimit::Memory)));
+    assert_eq!(
+        (group.work(|at| at == 0), group.core.diagnostics().limit),
+        (2_000, Some(WindowLimit::Memory))
+    );
     group.core.set_has_memory(true);
     assert_eq!(group.work(|_| false), 1_000);
 }
@@ -92,7 +95,7 @@ fn counts_waiting_records_as_locks_when_memory_is_short() {
 fn keeps_state_storable_when_all_blocked_records_fail() {
     let mut group = Group::new(90_000, |at| (at % 2 == 0).then_some(0));
     assert_eq!(
-        (group.work(|at| at == 0), group.core.obstacles().limit),
+        (group.work(|at| at == 0), group.core.diagnostics().limit),
         (40_000, Some(WindowLimit::Waiting))
     );
     group.core.configure(settings(false));

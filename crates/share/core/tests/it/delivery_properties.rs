@@ -277,13 +277,13 @@ impl World {
             (WriteOutcome::Pending, pending) => self.pending = pending,
             (WriteOutcome::Stored, Some(write)) => {
                 self.store.write(&write);
-                self.core.written(true);
+                self.core.on_write_finished(true);
                 self.model.advance(Progress::Sent, Progress::Stored);
                 self.model.has_start = true;
             }
             (WriteOutcome::TimedOut, Some(write)) => {
                 self.late.push(write);
-                self.core.written(false);
+                self.core.on_write_finished(false);
                 self.model.advance(Progress::Sent, Progress::Unsent);
             }
         }

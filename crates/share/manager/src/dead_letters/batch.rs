@@ -72,7 +72,7 @@ struct Content<'a> {
 /// A builder for one batch of dead letters.
 #[derive(Debug)]
 pub(super) struct LetterBatchBuilder<'a> {
-    sender: LetterContext<'a>,
+    context: LetterContext<'a>,
     limits: Limits,
     /// The ranges that still have offsets at or after `end`.
     pending: &'a [DeadLetter],
@@ -83,8 +83,8 @@ pub(super) struct LetterBatchBuilder<'a> {
 
 impl<'a> LetterBatchBuilder<'a> {
     /// Begins a batch. `letters` are sorted, and none has an empty range.
-    pub(super) fn new(sender: LetterContext<'a>, letters: &'a [DeadLetter], limits: Limits) -> Self {
-        Self { sender, limits, pending: letters, end: 0, builder: BatchBuilder::new(0), is_full: false }
+    pub(super) fn new(context: LetterContext<'a>, letters: &'a [DeadLetter], limits: Limits) -> Self {
+        Self { context, limits, pending: letters, end: 0, builder: BatchBuilder::new(0), is_full: false }
     }
 
     /// Returns the offset of the next dead letter. `None` if the batch takes no more.
@@ -112,15 +112,15 @@ impl<'a> LetterBatchBuilder<'a> {
         let end = batch.header.next_offset();
         self.add_missing(batch.header.base_offset);
         while batch.header.is_control()
-            && let Some(marker) = self.wanted_below(end)
+            && let Some(marker) = self.next_offset_below(end)
         {
-            self.pass(marker);
+            self.advance_past(marker);
         }
-        if self.wanted_below(end).is_none() {
+        if self.next_offset_below(end).is_none() {
             return Ok(());
         }
         let mut records = batch.records()?;
-        while self.wanted_below(end).is_some() {
+        while self.next_offset_below(end).is_some() {
             match records.try_next()? {
                 Some(record) => self.add_record(&record),
                 None => self.add_missing(end),
@@ -134,12 +134,12 @@ impl<'a> LetterBatchBuilder<'a> {
         EncodedLetters { letters: self.builder.records_count(), end: self.end, bytes: self.builder.build() }
     }
 
-    fn wanted_below(&self, end: Offset) -> Option<Offset> {
+    fn next_offset_below(&self, end: Offset) -> Option<Offset> {
         self.next_offset().filter(|offset| *offset < end)
     }
 
     fn add_all(&mut self, end: Offset, content: Content<'_>) {
-        while let Some(offset) = self.wanted_below(end) {
+        while let Some(offset) = self.next_offset_below(end) {
             self.add(offset, content);
         }
     }
@@ -147,7 +147,7 @@ impl<'a> LetterBatchBuilder<'a> {
     fn add_record(&mut self, record: &RecordView<'_>) {
         self.add_missing(record.offset);
         if self.next_offset() == Some(record.offset) {
-            let copies = self.sender.copies_record;
+            let copies = self.context.copies_record;
             let (key, value) = if copies { (record.key, record.value) } else { (None, None) };
             self.add(record.offset, Content { key, value, headers: record.headers, omitted: None });
         }
@@ -155,29 +155,29 @@ impl<'a> LetterBatchBuilder<'a> {
 
     /// Adds the dead letter for the next offset, or marks the batch as full. Parts are only omitted from the
     /// first dead letter of a batch, because any later one may fit completely into the next batch.
-    fn add(&mut self, offset: Offset, whole: Content<'_>) {
+    fn add(&mut self, offset: Offset, complete: Content<'_>) {
         let kafka_headers = self.kafka_headers(offset, &self.pending[0]);
-        let now = self.sender.now.0;
+        let now = self.context.now.0;
         let size = |content: &Content<'_>| {
             self.builder.size_with(now, content.key, content.value, headers(*content, &kafka_headers))
         };
         let content = if self.builder.is_empty() {
-            let shorter = Content { value: None, omitted: Some(VALUE), ..whole };
-            let fitting = [whole, shorter].into_iter().find(|content| size(content) <= self.limits.single);
+            let shorter = Content { value: None, omitted: Some(VALUE), ..complete };
+            let fitting = [complete, shorter].into_iter().find(|content| size(content) <= self.limits.single);
             fitting.unwrap_or(Content { omitted: Some(RECORD), ..Content::default() })
-        } else if size(&whole) <= self.limits.several {
-            whole
+        } else if size(&complete) <= self.limits.several {
+            complete
         } else {
             self.is_full = true;
             return;
         };
         let headers: Vec<Header<'_>> = headers(content, &kafka_headers).collect();
         self.builder.append(now, content.key, content.value, &headers);
-        self.pass(offset);
+        self.advance_past(offset);
     }
 
     /// Advances past `offset`, which needs no further work.
-    fn pass(&mut self, offset: Offset) {
+    fn advance_past(&mut self, offset: Offset) {
         self.end = offset + 1;
         if self.pending[0].offsets.end <= self.end {
             self.pending = &self.pending[1..];
@@ -191,10 +191,10 @@ impl<'a> LetterBatchBuilder<'a> {
             DeadLetterCause::LimitReached => "Offset delivery count exceeded the threshold.",
         };
         [
-            ("__dlq.errors.topic", self.sender.source.topic.to_string()),
-            ("__dlq.errors.partition", self.sender.source.partition.to_string()),
+            ("__dlq.errors.topic", self.context.source.topic.to_string()),
+            ("__dlq.errors.partition", self.context.source.partition.to_string()),
             ("__dlq.errors.offset", offset.to_string()),
-            ("__dlq.errors.group", self.sender.group.to_owned()),
+            ("__dlq.errors.group", self.context.group.to_owned()),
             ("__dlq.errors.delivery.count", letter.delivery_count.to_string()),
             ("__dlq.errors.message", message.to_owned()),
         ]

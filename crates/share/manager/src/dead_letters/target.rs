@@ -38,7 +38,7 @@ impl Target {
             return Err(format!("the topic does not allow them. Set {ENABLE}=true on the topic"));
         }
         // Dead letters are often exactly the records that match no schema.
-        if config.schema_validation.as_ref().is_some_and(|rules| rules.refuses) {
+        if config.schema_validation.as_ref().is_some_and(|validation| validation.refuses) {
             return Err("the topic refuses records without a valid schema. Set \
                         ottla.schema.validation.mode=count on the topic"
                 .to_owned());

@@ -29,7 +29,7 @@ pub(crate) struct LoadScheduler {
 
 /// A group's place in the queue of loads.
 pub(crate) struct LoadPermit {
-    turns: Arc<LoadScheduler>,
+    scheduler: Arc<LoadScheduler>,
     group: Arc<str>,
 }
 
@@ -46,7 +46,7 @@ impl LoadScheduler {
             return None;
         }
         *places.entry(group.clone()).or_default() += 1;
-        Some(LoadPermit { turns: self.clone(), group: group.clone() })
+        Some(LoadPermit { scheduler: self.clone(), group: group.clone() })
     }
 
     /// Prevents further loads from starting.
@@ -60,7 +60,7 @@ impl LoadPermit {
     /// that a failed load can keep it during its retry delay. Returns `None` if the broker is shutting down.
     pub(crate) async fn run<T>(self, load: impl Future<Output = T>) -> Option<(T, Option<Self>)> {
         let mut load = pin!(load);
-        let turn = self.turns.running.acquire().await.ok()?;
+        let turn = self.scheduler.running.acquire().await.ok()?;
         let quick = timeout(TURN, &mut load).await;
         drop(turn);
         if let Ok(result) = quick {
@@ -73,13 +73,13 @@ impl LoadPermit {
 
 impl Drop for LoadPermit {
     fn drop(&mut self) {
-        let mut places = self.turns.places.lock();
+        let mut places = self.scheduler.places.lock();
         match places.get_mut(&self.group) {
             Some(taken) if *taken > 1 => *taken -= 1,
             _ => drop(places.remove(&self.group)),
         }
         drop(places);
-        self.turns.changed.notify_waiters();
+        self.scheduler.changed.notify_waiters();
     }
 }
 

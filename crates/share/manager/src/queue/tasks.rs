@@ -15,14 +15,14 @@ use ottla_types::{ApiError, Backoff, ErrorCode, Offset, WarnOnce, warn_once};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::{Queue, State, confirm};
+use super::{LoadedSharePartition, State, confirm};
 
 /// Pause after a failed write.
 const BACKOFF: Backoff = Backoff::from_millis(100, 2_000);
 
-impl Queue {
+impl LoadedSharePartition {
     pub(super) fn start_tasks(self: &Arc<Self>, state: &mut State) {
-        let runtime = &self.deliveries.parts.runtime;
+        let runtime = &self.deliveries.dependencies.runtime;
         if !state.is_writing_state && !state.is_checking && !state.wants_check && state.core.needs_write() {
             state.is_writing_state = true;
             spawn_job_on(runtime, self.clone().write_state());
@@ -50,7 +50,7 @@ impl Queue {
             let result = self.store(write).await;
             let end = |state: &mut State| {
                 state.write_error = result.as_ref().err().map(|error| error.code);
-                state.core.written(result.is_ok());
+                state.core.on_write_finished(result.is_ok());
             };
             if self.change(end).is_none() {
                 // The share partition was closed, and its successor may have read the state before this
@@ -84,7 +84,7 @@ impl Queue {
         let write = StateWrite { history: self.history()?, ..write };
         let end = write.batches.last().map_or(write.start, |batch| batch.offsets.end);
         match self.replica.durable_before(end).done().await {
-            ErrorCode::NONE => self.deliveries.parts.state_store.write(&self.key, write).await,
+            ErrorCode::NONE => self.deliveries.dependencies.state_store.write(&self.key, write).await,
             code => Err(code.into()),
         }
     }
@@ -93,10 +93,10 @@ impl Queue {
     /// leader epoch. A mirrored partition bypasses the cache, because it can gain epochs from its source at
     /// any time.
     fn history(&self) -> Result<LeaderEpochHistory, ErrorCode> {
-        let known = lock(&self.state).as_ref().and_then(|state| state.history.clone());
-        if let Some((epoch, history)) = known
+        let cached = lock(&self.state).as_ref().and_then(|state| state.history.clone());
+        if let Some((epoch, history)) = cached
             && epoch == self.replica.view().leader_epoch
-            && !self.replica.view().leads_copy
+            && !self.replica.view().leads_mirror
         {
             return Ok(history);
         }
@@ -131,14 +131,15 @@ impl Queue {
             };
             match self
                 .deliveries
-                .parts
+                .dependencies
                 .dead_letters
                 .write(&self.replica, &self.key, &settings, &letters)
                 .await
             {
                 Ok(end) => {
                     let written = self.archive(&letters, end);
-                    *lock(&self.deliveries.letters).entry(self.key.clone()).or_default() += written;
+                    *lock(&self.deliveries.dead_letter_counts).entry(self.key.clone()).or_default() +=
+                        written;
                     counts.dead_letters.add(written.unsigned_abs());
                     yield_now().await;
                     backoff.reset();
@@ -165,8 +166,9 @@ impl Queue {
 
     /// Closes the share partition if the stored state was replaced or deleted.
     async fn compare_state(self: Arc<Self>, before: ConfirmedState) {
-        let answer = self.deliveries.parts.state_store.summary(&self.key).await.map_err(|error| error.code);
-        if self.change(|state| state.core.is_replaced(before, answer)) == Some(true) {
+        let summary =
+            self.deliveries.dependencies.state_store.summary(&self.key).await.map_err(|error| error.code);
+        if self.change(|state| state.core.is_replaced(before, summary)) == Some(true) {
             self.close(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         self.change(|state| {
@@ -177,7 +179,8 @@ impl Queue {
 
     /// Releases the records of a member whose locks were extended, if that member has left the group.
     pub(super) async fn check_member(self: Arc<Self>, member: Arc<str>) {
-        if self.deliveries.parts.groups.has_share_member(&self.key.group, &member).await == Some(false) {
+        if self.deliveries.dependencies.groups.has_share_member(&self.key.group, &member).await == Some(false)
+        {
             self.release_all(&member);
         }
     }

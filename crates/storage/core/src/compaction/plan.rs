@@ -67,7 +67,7 @@ pub fn assess(log: &LogSummary<'_>, limits: &CleaningLimits, now: Millis) -> Opt
     let too_young = |segment: &SegmentSummary| {
         limits.min_lag_ms > 0 && segment.max_timestamp > now.0.saturating_sub(limits.min_lag_ms)
     };
-    let end_of = |place: usize| sealed.get(place + 1).map_or(active.base, |next| next.base);
+    let end_of = |index: usize| sealed.get(index + 1).map_or(active.base, |next| next.base);
     let cleanable = sealed[dirty..]
         .iter()
         .enumerate()

@@ -155,12 +155,12 @@ impl Cleaning {
         }
         let skip = header.is_control()
             || header.is_transactional() && self.indexed.is_aborted(header.producer_id, header.last_offset());
-        let mut room = true;
+        let mut has_capacity = true;
         if !skip {
             let hasher = self.map.hasher();
             let map = &mut self.map;
             let first = self.first_dirty;
-            let note = |record: &RecordView<'_>| {
+            let hash_key = |record: &RecordView<'_>| {
                 let key = record.key?;
                 // A record's offset may lie outside its batch, because a mirror does not validate the records
                 // in the batches that it replicates.
@@ -168,19 +168,20 @@ impl Cleaning {
                     .contains(&record.offset)
                     .then(|| (hasher.hash(key), record.offset))
             };
-            let indexed = self.filter.choose(header, payload, self.params.read_limit(), note, |keys| {
+            let indexed = self.filter.choose(header, payload, self.params.read_limit(), hash_key, |keys| {
                 map.prefetch(keys.iter().flatten().map(|(key, _)| *key));
-                room = room && keys.iter().flatten().all(|(key, offset)| map.put(*key, *offset));
+                has_capacity =
+                    has_capacity && keys.iter().flatten().all(|(key, offset)| map.put(*key, *offset));
                 0
             });
             // The closure returns 0 (keep no records), because this pass only reads keys. If the batch has a
             // record beyond the limit, `clean` keeps the whole batch, so the map needs no entries for it.
             self.params.readable(indexed)?;
         }
-        if room {
+        if has_capacity {
             self.map.cover(header.last_offset());
         }
-        Ok(room)
+        Ok(has_capacity)
     }
 
     /// Records that all batches before `offset` have been indexed. This is needed because the next segment
@@ -264,7 +265,7 @@ impl Cleaning {
         }
         let Self { map, filter, stats, params, has_oversized_batch, .. } = self;
         let hasher = map.hasher();
-        let note = |record: &RecordView<'_>| match record.key {
+        let decide = |record: &RecordView<'_>| match record.key {
             _ if record.offset > map.latest() || header.is_control() => RecordDecision::Stays,
             None => {
                 stats.records_without_key += 1;
@@ -277,9 +278,9 @@ impl Cleaning {
             }
             Some(key) => RecordDecision::StaysIfLast(hasher.hash(key), record.offset),
         };
-        let choice = params.readable(filter.choose(header, payload, limit, note, |fates| {
-            map.prefetch(fates.iter().filter_map(RecordDecision::key));
-            kept_bits(fates.iter().map(|fate| match fate {
+        let choice = params.readable(filter.choose(header, payload, limit, decide, |decisions| {
+            map.prefetch(decisions.iter().filter_map(RecordDecision::key));
+            kept_bits(decisions.iter().map(|decision| match decision {
                 RecordDecision::Stays => true,
                 RecordDecision::Goes => false,
                 RecordDecision::StaysIfLast(key, offset) => map.get(*key).is_none_or(|last| *offset >= last),
@@ -328,11 +329,11 @@ impl Cleaning {
             return Ok(false);
         }
         let mut first_key: Option<[u8; 4]> = None;
-        let note = |record: &RecordView<'_>| {
+        let read_key = |record: &RecordView<'_>| {
             first_key = first_key.or(record.key.and_then(|key| key.first_chunk::<4>().copied()));
         };
         // Only the first key is needed, so the bit mask keeps all records.
-        self.filter.choose(header, payload, self.params.read_limit(), note, |_| u64::MAX)?;
+        self.filter.choose(header, payload, self.params.read_limit(), read_key, |_| u64::MAX)?;
         let Some(marker) = first_key.and_then(|key| TransactionOutcome::from_key(&key)) else {
             return Ok(false);
         };

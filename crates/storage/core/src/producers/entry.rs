@@ -40,9 +40,9 @@ pub struct ProducerState {
     pub(super) coordinator_epoch: i32,
     pub(super) last_append: Millis,
     pub(super) transaction_start: Option<Offset>,
-    /// The most recent batches, oldest first. Only the first `held` entries are valid.
+    /// The most recent batches, oldest first. Only the first `batch_count` entries are valid.
     batches: [SentBatch; RETAINED],
-    held: u8,
+    batch_count: u8,
 }
 
 impl ProducerState {
@@ -53,7 +53,7 @@ impl ProducerState {
             last_append: Millis(-1),
             transaction_start: None,
             batches: Default::default(),
-            held: 0,
+            batch_count: 0,
         }
     }
 
@@ -94,21 +94,21 @@ impl ProducerState {
     }
 
     pub(super) fn batches(&self) -> &[SentBatch] {
-        &self.batches[..usize::from(self.held)]
+        &self.batches[..usize::from(self.batch_count)]
     }
 
     /// Looks for a duplicate of `batch` among the last five batches of this epoch.
-    pub(super) fn find(&self, batch: &BatchInfo) -> Option<AppendDecision> {
+    pub(super) fn find_duplicate(&self, batch: &BatchInfo) -> Option<AppendDecision> {
         if batch.epoch != self.epoch {
             return None;
         }
-        let held = self.batches().iter().find(|held| {
-            held.first_sequence == batch.first_sequence && held.last_sequence == batch.last_sequence
+        let sent = self.batches().iter().find(|sent| {
+            sent.first_sequence == batch.first_sequence && sent.last_sequence == batch.last_sequence
         })?;
         Some(AppendDecision::Duplicate {
-            base_offset: held.base_offset(),
-            last_offset: held.last_offset,
-            timestamp: held.timestamp,
+            base_offset: sent.base_offset(),
+            last_offset: sent.last_offset,
+            timestamp: sent.timestamp,
         })
     }
 
@@ -202,24 +202,24 @@ impl ProducerState {
     }
 
     pub(super) fn remember(&mut self, batch: SentBatch) {
-        if usize::from(self.held) == RETAINED {
+        if usize::from(self.batch_count) == RETAINED {
             self.batches.copy_within(1.., 0);
-            self.held -= 1;
+            self.batch_count -= 1;
         }
-        self.batches[usize::from(self.held)] = batch;
-        self.held += 1;
+        self.batches[usize::from(self.batch_count)] = batch;
+        self.batch_count += 1;
     }
 
     /// Returns the state as it was before the batch at `offset`, but with no open transaction. Returns `None`
     /// if all remembered batches are later.
     pub(super) fn before(&self, offset: Offset) -> Option<Self> {
         let state = Self { transaction_start: None, ..self.with_batches(|last| last < offset) };
-        (state.held > 0 || self.held == 0).then_some(state)
+        (state.batch_count > 0 || self.batch_count == 0).then_some(state)
     }
 
     /// Returns the state with only those batches whose last offsets pass `is_kept`.
     fn with_batches(&self, is_kept: impl Fn(Offset) -> bool) -> Self {
-        let mut state = Self { batches: Default::default(), held: 0, ..*self };
+        let mut state = Self { batches: Default::default(), batch_count: 0, ..*self };
         let kept = self.batches().iter().filter(|batch| is_kept(batch.last_offset));
         kept.for_each(|batch| state.remember(*batch));
         state
@@ -247,7 +247,7 @@ impl ProducerState {
         if self.epoch != epoch {
             self.epoch = epoch;
             self.batches = Default::default();
-            self.held = 0;
+            self.batch_count = 0;
         }
     }
 }

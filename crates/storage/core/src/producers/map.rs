@@ -57,8 +57,8 @@ impl Block {
     }
 
     /// Returns the entries in a range of the bytes.
-    fn read(&self, place: Range<usize>) -> impl Iterator<Item = (ProducerId, ProducerState)> {
-        let mut rest = &self.bytes[place];
+    fn read(&self, byte_range: Range<usize>) -> impl Iterator<Item = (ProducerId, ProducerState)> {
+        let mut rest = &self.bytes[byte_range];
         std::iter::from_fn(move || {
             let (id, body) = packed::next(&mut rest, self.base)?;
             Some((id, packed::unpack(body, self.base).expect("this block has packed the entry")))
@@ -70,18 +70,18 @@ impl Block {
     }
 
     /// Replaces a range of the bytes by an entry.
-    fn write(&mut self, place: Range<usize>, id: ProducerId, state: &ProducerState) {
+    fn write(&mut self, byte_range: Range<usize>, id: ProducerId, state: &ProducerState) {
         let packed = Packed::new(self.base, id, state);
         let entry = packed.as_slice();
         let before = self.bytes.len();
-        let after = before - place.len() + entry.len();
+        let after = before - byte_range.len() + entry.len();
         if after > before {
             self.bytes.reserve_exact(after.next_multiple_of(STEP) - before);
             self.bytes.resize(after, 0);
         }
-        let end = place.start + entry.len();
-        self.bytes.copy_within(place.end..before, end);
-        self.bytes[place.start..end].copy_from_slice(entry);
+        let end = byte_range.start + entry.len();
+        self.bytes.copy_within(byte_range.end..before, end);
+        self.bytes[byte_range.start..end].copy_from_slice(entry);
         self.bytes.truncate(after);
         self.last = self.last.max(id);
     }
@@ -145,11 +145,11 @@ impl ProducerMap {
             self.add_block(&[(id, state.clone())]);
             return true;
         };
-        let place = block.find(id);
-        let is_new = place.is_empty();
+        let byte_range = block.find(id);
+        let is_new = byte_range.is_empty();
         self.len += usize::from(is_new);
         self.size -= block.size();
-        block.write(place, id, state);
+        block.write(byte_range, id, state);
         self.size += block.size();
         if block.bytes.len() >= 2 * FULL {
             let entries: Vec<_> = block.entries().collect();

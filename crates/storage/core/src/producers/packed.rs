@@ -44,7 +44,7 @@ impl Packed {
         let mut out = Self { bytes: [0; MAX_ENTRY], len: 0 };
         out.put(id, base.id);
         // Reserve two bytes for the length and the flags, which are filled in at the end.
-        let head = out.len;
+        let length_at = out.len;
         out.len += 2;
         let mut flags = state.batches().len() as u8;
         out.put(state.last_append.0, base.time);
@@ -66,8 +66,8 @@ impl Packed {
             out.put(batch.timestamp.0, previous.timestamp.0);
             previous = *batch;
         }
-        out.bytes[head] = (out.len - head - 1) as u8;
-        out.bytes[head + 1] = flags;
+        out.bytes[length_at] = (out.len - length_at - 1) as u8;
+        out.bytes[length_at + 1] = flags;
         out
     }
 
@@ -75,9 +75,9 @@ impl Packed {
         &self.bytes[..self.len]
     }
 
-    /// Appends the difference between `number` and `similar` as a zigzag varint.
-    fn put(&mut self, number: i64, similar: i64) {
-        let difference = number.wrapping_sub(similar);
+    /// Appends the difference between `number` and `reference` as a zigzag varint.
+    fn put(&mut self, number: i64, reference: i64) {
+        let difference = number.wrapping_sub(reference);
         let mut rest = ((difference << 1) ^ (difference >> 63)) as u64;
         while rest >= 0x80 {
             self.bytes[self.len] = rest as u8 | 0x80;
@@ -95,7 +95,7 @@ fn before_first(base: DeltaBase, last_append: Millis) -> SentBatch {
 }
 
 /// Consumes a number that [`Packed::put`] wrote with the same reference value.
-fn take(from: &mut &[u8], similar: i64) -> Option<i64> {
+fn take(from: &mut &[u8], reference: i64) -> Option<i64> {
     let mut zigzag = 0_u64;
     let mut shift = 0;
     while let [byte, rest @ ..] = *from
@@ -104,15 +104,15 @@ fn take(from: &mut &[u8], similar: i64) -> Option<i64> {
         *from = rest;
         zigzag |= u64::from(byte & 0x7f) << shift;
         if *byte < 0x80 {
-            return Some(similar.wrapping_add((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)));
+            return Some(reference.wrapping_add((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)));
         }
         shift += 7;
     }
     None
 }
 
-fn take_i32(from: &mut &[u8], similar: i32) -> Option<i32> {
-    take(from, similar.into())?.try_into().ok()
+fn take_i32(from: &mut &[u8], reference: i32) -> Option<i32> {
+    take(from, reference.into())?.try_into().ok()
 }
 
 /// Consumes the first entry, and returns its id and the bytes for [`unpack`]. Returns `None` at the end of

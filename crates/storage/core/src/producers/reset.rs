@@ -26,9 +26,9 @@ pub fn reset_limit(id: ProducerId, epoch: ProducerEpoch) -> Option<ProducerId> {
 impl ProducerTable {
     /// Forgets the producers with ids below `limit`, except those with an open transaction.
     pub(super) fn reset_below(&mut self, limit: ProducerId) {
-        for (id, known) in std::mem::take(&mut self.producers).iter() {
-            if id >= limit || known.transaction_start().is_some() {
-                self.producers.insert(id, &known);
+        for (id, state) in std::mem::take(&mut self.producers).iter() {
+            if id >= limit || state.transaction_start().is_some() {
+                self.producers.insert(id, &state);
             }
         }
     }

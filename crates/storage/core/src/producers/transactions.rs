@@ -103,13 +103,13 @@ impl Transactions {
         [open, unreplicated].into_iter().flatten().min()
     }
 
-    pub(super) fn high_watermark_moved(&mut self, high_watermark: Offset) {
+    pub(super) fn on_high_watermark_moved(&mut self, high_watermark: Offset) {
         if !self.unreplicated.is_empty() {
             self.unreplicated.retain(|_, last| *last >= high_watermark);
         }
     }
 
-    pub(super) fn log_start_moved(&mut self, log_start: Offset) {
+    pub(super) fn on_log_start_moved(&mut self, log_start: Offset) {
         self.aborted.retain(|ended| ended.last_offset >= log_start);
         self.unreplicated.retain(|_, last| *last >= log_start);
     }

@@ -100,27 +100,27 @@ impl OpenTransaction {
 
     /// Returns the stored outcome, if any, and the reason for a synthetic marker. Returns `None` if the
     /// transaction continues beyond the gap.
-    fn judge(
+    fn needed_marker(
         &self,
         id: ProducerId,
         gap_end: Offset,
-        known: &KnownOutcomes,
+        outcomes: &KnownOutcomes,
     ) -> Option<(Option<TransactionOutcome>, MarkerReason)> {
         let has_batch = |one: &AbortedTransaction| {
             one.producer_id == id && (one.first_offset..one.last_offset).contains(&self.offset)
         };
-        let newer = known.producers.aborted(self.offset, self.offset + 1);
-        if let Some(aborted) = newer.chain(known.stored.iter().copied()).find(has_batch) {
+        let newer = outcomes.producers.aborted(self.offset, self.offset + 1);
+        if let Some(aborted) = newer.chain(outcomes.stored.iter().copied()).find(has_batch) {
             return (aborted.last_offset < gap_end)
                 .then_some((Some(TransactionOutcome::Abort), MarkerReason::Aborted));
         }
         // The snapshot covers this batch, and has its transaction as neither aborted nor open, so it was
         // committed.
-        let start = known.producers.get(id).and_then(|producer| producer.transaction_start());
-        if self.offset < known.end && start.is_none_or(|start| self.offset < start) {
-            return Some((Some(TransactionOutcome::Commit), self.need_for_commit()));
+        let start = outcomes.producers.get(id).and_then(|producer| producer.transaction_start());
+        if self.offset < outcomes.end && start.is_none_or(|start| self.offset < start) {
+            return Some((Some(TransactionOutcome::Commit), self.reason_for_commit()));
         }
-        let need = match self.next {
+        let reason = match self.next {
             Some((TransactionOutcome::Abort, _)) => MarkerReason::Precaution,
             Some((TransactionOutcome::Commit, epoch)) if epoch <= self.epoch.saturating_add(1) => {
                 MarkerReason::Ambiguous
@@ -128,11 +128,11 @@ impl OpenTransaction {
             _ => MarkerReason::Unended,
         };
         // If the snapshot reaches past the gap, the transaction was still open there and has lost no marker.
-        (known.end < gap_end).then_some((None, need))
+        (outcomes.end < gap_end).then_some((None, reason))
     }
 
     /// Returns the reason for the marker of a transaction that is known to be committed.
-    fn need_for_commit(&self) -> MarkerReason {
+    fn reason_for_commit(&self) -> MarkerReason {
         match self.next {
             Some((TransactionOutcome::Commit, _)) => MarkerReason::Precaution,
             Some((TransactionOutcome::Abort, _)) => MarkerReason::Contradicted,
@@ -214,7 +214,7 @@ impl LostMarkers {
 
     /// Ends the pass, and returns the synthetic markers. Each transaction gets its stored outcome, or an
     /// abort if that is unknown.
-    pub fn decide(mut self, known: &KnownOutcomes) -> SyntheticMarkers {
+    pub fn decide(mut self, outcomes: &KnownOutcomes) -> SyntheticMarkers {
         self.reach(Offset::MAX);
         let mut by_gap = Vec::new();
         let mut ended = BTreeSet::new();
@@ -222,17 +222,17 @@ impl LostMarkers {
         for (gap, all) in self.gaps.iter().zip(&self.at_gaps) {
             let unended = all.iter().filter(|(_, open)| !ended.contains(&open.offset));
             let mut due: Vec<_> = unended
-                .filter_map(|(id, open)| Some((open.judge(*id, gap.end, known)?, *id, open)))
+                .filter_map(|(id, open)| Some((open.needed_marker(*id, gap.end, outcomes)?, *id, open)))
                 .collect();
-            due.sort_by_key(|((_, need), ..)| *need);
+            due.sort_by_key(|((_, reason), ..)| *reason);
             let mut free = gap.clone();
             let mut markers = Vec::new();
-            for ((outcome, need), id, open) in due {
+            for ((outcome, reason), id, open) in due {
                 if let Some(offset) = free.next_back() {
                     markers.push(open.synthetic_marker(id, outcome, offset));
                     ended.insert(open.offset);
                     undecided.remove(&open.offset);
-                } else if need < MarkerReason::Precaution {
+                } else if reason < MarkerReason::Precaution {
                     undecided.insert(open.offset, id);
                 }
             }

@@ -113,8 +113,8 @@ impl Runner for Log {
                 }
             }
             "unstable" => write!(out, "{:?}", self.table.first_unstable())?,
-            "replicated" => self.table.high_watermark_moved(args.next_pos().ok_or("offset")?.parse()?),
-            "start" => self.table.log_start_moved(args.next_pos().ok_or("offset")?.parse()?),
+            "replicated" => self.table.on_high_watermark_moved(args.next_pos().ok_or("offset")?.parse()?),
+            "start" => self.table.on_log_start_moved(args.next_pos().ok_or("offset")?.parse()?),
             // aborted <from> <to>
             "aborted" => {
                 let from = args.next_pos().ok_or("from")?.parse()?;

@@ -48,7 +48,7 @@ impl BufferAccounting {
 
     /// Attaches the `buffers` of a read to its `last` slice, so that they stay counted until that slice is
     /// dropped. Returns false if the limit is exceeded.
-    pub(crate) fn lend<'a>(
+    pub(crate) fn attach_guards<'a>(
         &self,
         last: &mut Bytes,
         buffers: impl Iterator<Item = &'a Arc<BufferGuard>>,

@@ -21,7 +21,7 @@ pub(crate) struct CacheSizer {
     /// Greatest distance of a reader since the last review.
     farthest: AtomicUsize,
     /// Target size of the cache in bytes, at most `budget`.
-    share: AtomicUsize,
+    target: AtomicUsize,
 }
 
 impl CacheSizer {
@@ -31,33 +31,33 @@ impl CacheSizer {
             appended: AtomicU64::new(0),
             review_at: AtomicU64::new(budget as u64),
             farthest: AtomicUsize::new(0),
-            share: AtomicUsize::new(FLOOR.min(budget)),
+            target: AtomicUsize::new(FLOOR.min(budget)),
         }
     }
 
     /// Returns the number of bytes to cache.
     pub(crate) fn target_bytes(&self) -> usize {
-        self.share.load(Ordering::Relaxed)
+        self.target.load(Ordering::Relaxed)
     }
 
-    /// Counts an append and returns its position, for [`CacheSizer::read_at`].
-    pub(crate) fn appended(&self, bytes: usize) -> u64 {
-        let place = self.appended.fetch_add(bytes as u64, Ordering::Relaxed);
-        if place >= self.review_at.load(Ordering::Relaxed) {
-            self.review(place);
+    /// Counts an append and returns its position, for [`CacheSizer::record_hit`].
+    pub(crate) fn record_append(&self, bytes: usize) -> u64 {
+        let position = self.appended.fetch_add(bytes as u64, Ordering::Relaxed);
+        if position >= self.review_at.load(Ordering::Relaxed) {
+            self.review(position);
         }
-        place
+        position
     }
 
-    /// Reports a cache hit on bytes that were appended at position `place`.
-    pub(crate) fn read_at(&self, place: u64) {
-        let distance = self.appended.load(Ordering::Relaxed).saturating_sub(place);
+    /// Reports a cache hit on bytes that were appended at position `position`.
+    pub(crate) fn record_hit(&self, position: u64) {
+        let distance = self.appended.load(Ordering::Relaxed).saturating_sub(position);
         self.grow_for(usize::try_from(distance).unwrap_or(usize::MAX));
     }
 
     /// Reports a cache miss, `distance` bytes before the end of one log. It is unknown how many bytes have
     /// been appended to other logs since then, so the cache at least doubles.
-    pub(crate) fn missed(&self, distance: u64) {
+    pub(crate) fn record_miss(&self, distance: u64) {
         if distance <= self.budget as u64 {
             self.grow_for(self.target_bytes().max(usize::try_from(distance).unwrap_or(usize::MAX)));
         }
@@ -73,19 +73,19 @@ impl CacheSizer {
             self.farthest.fetch_max(distance, Ordering::Relaxed);
         }
         // Cache twice the distance, because the reader may be a little further behind next time.
-        let share = distance.saturating_mul(2).min(self.budget);
-        if share > self.target_bytes() {
-            self.share.fetch_max(share, Ordering::Relaxed);
+        let target = distance.saturating_mul(2).min(self.budget);
+        if target > self.target_bytes() {
+            self.target.fetch_max(target, Ordering::Relaxed);
         }
     }
 
     /// Adjusts the cache size to the greatest recent lag, shrinking it by at most half. Runs once per
     /// `budget` appended bytes.
-    fn review(&self, place: u64) {
-        self.review_at.store(place + self.budget.max(1) as u64, Ordering::Relaxed);
+    fn review(&self, position: u64) {
+        self.review_at.store(position + self.budget.max(1) as u64, Ordering::Relaxed);
         let wanted = self.farthest.swap(0, Ordering::Relaxed).saturating_mul(2);
-        let share = wanted.max(self.target_bytes() / 2).max(FLOOR);
-        self.share.store(share.min(self.budget), Ordering::Relaxed);
+        let target = wanted.max(self.target_bytes() / 2).max(FLOOR);
+        self.target.store(target.min(self.budget), Ordering::Relaxed);
     }
 }
 
@@ -100,7 +100,7 @@ mod tests {
     fn caches_only_the_minimum_without_readers() {
         let demand = CacheSizer::new(BUDGET);
         for _ in 0..100 {
-            demand.appended(MIB);
+            demand.record_append(MIB);
             assert_eq!(demand.target_bytes(), FLOOR);
         }
         assert_eq!(CacheSizer::new(1000).target_bytes(), 1000, "a smaller budget is not exceeded");
@@ -110,17 +110,17 @@ mod tests {
     #[test]
     fn grows_for_farthest_reader_and_shrinks_by_halves() {
         let demand = CacheSizer::new(BUDGET);
-        let place = demand.appended(MIB);
+        let position = demand.record_append(MIB);
         for _ in 0..7 {
-            demand.appended(MIB);
+            demand.record_append(MIB);
         }
-        demand.read_at(place);
+        demand.record_hit(position);
         assert_eq!(demand.target_bytes(), 16 * MIB);
         let mut seen = vec![demand.target_bytes()];
         for _ in 0..200 {
             // A reader that keeps up needs no more than the minimum.
-            let place = demand.appended(MIB);
-            demand.read_at(place);
+            let position = demand.record_append(MIB);
+            demand.record_hit(position);
             if *seen.last().expect("one") != demand.target_bytes() {
                 seen.push(demand.target_bytes());
             }
@@ -131,15 +131,15 @@ mod tests {
     #[test]
     fn doubles_after_a_miss_within_the_budget() {
         let demand = CacheSizer::new(BUDGET);
-        demand.missed(1);
+        demand.record_miss(1);
         assert_eq!(demand.target_bytes(), 2 * FLOOR);
-        demand.missed(10 * MIB as u64);
+        demand.record_miss(10 * MIB as u64);
         assert_eq!(demand.target_bytes(), 20 * MIB);
-        demand.missed(20 * MIB as u64);
+        demand.record_miss(20 * MIB as u64);
         assert_eq!(demand.target_bytes(), BUDGET);
         let demand = CacheSizer::new(BUDGET);
-        demand.missed(BUDGET as u64 + 1);
-        demand.missed(u64::MAX);
+        demand.record_miss(BUDGET as u64 + 1);
+        demand.record_miss(u64::MAX);
         assert_eq!(demand.target_bytes(), FLOOR);
     }
 }

@@ -32,10 +32,10 @@ impl BufferPin {
     }
 
     /// Adds the buffer to the total when its first slice is cached.
-    pub(crate) fn count(&self, loans: &BufferAccounting) -> &Arc<BufferGuard> {
+    pub(crate) fn count(&self, accounting: &BufferAccounting) -> &Arc<BufferGuard> {
         self.0.counted.get_or_init(|| {
             self.0.total.fetch_add(self.0.bytes, Ordering::Relaxed);
-            loans.count(self.0.bytes)
+            accounting.count(self.0.bytes)
         })
     }
 }

@@ -57,19 +57,19 @@ impl ReadAheadBudget {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Leases up to `wanted` bytes, with the limit capped at `most`. Returns `None` if the budget is
+    /// Leases up to `wanted` bytes, with the limit capped at `max_limit`. Returns `None` if the budget is
     /// exhausted, unless `must_advance` is set because the response has to make progress.
     pub(crate) fn lease(
         self: &Arc<Self>,
         wanted: usize,
-        most: usize,
+        max_limit: usize,
         must_advance: bool,
         now: Duration,
     ) -> Option<Lease> {
         let granted = |used: usize| {
-            let left = self.limit.min(most).saturating_sub(used);
-            let least = if used / 2 > self.limit { CROWDED_READ } else { MIN_READ };
-            (left > 0 || must_advance).then(|| wanted.min(left.max(least)))
+            let left = self.limit.min(max_limit).saturating_sub(used);
+            let min_grant = if used / 2 > self.limit { CROWDED_READ } else { MIN_READ };
+            (left > 0 || must_advance).then(|| wanted.min(left.max(min_grant)))
         };
         let add = |used| Some(used + granted(used)?);
         let (Ok(used) | Err(used)) = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);

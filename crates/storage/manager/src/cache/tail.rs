@@ -66,10 +66,10 @@ pub(crate) struct PreparedBatches {
 pub(crate) struct TailCache<L> {
     budget: usize,
     /// Decides how much of the budget is used.
-    pub(crate) demand: CacheSizer,
+    pub(crate) sizer: CacheSizer,
     /// Limits the buffers that the cache and its readers keep alive to twice the size of the cache, plus an
     /// allowance for its partly used first and last chunks.
-    pub(crate) loans: BufferAccounting,
+    pub(crate) accounting: BufferAccounting,
     pinned: Arc<AtomicUsize>,
     /// The unused remainder of the newest chunk, and the guard that accounts for that chunk.
     chunk: Mutex<(BytesMut, Option<Arc<BufferGuard>>)>,
@@ -95,8 +95,8 @@ impl<L> TailCache<L> {
     pub(crate) fn new(budget: usize) -> Self {
         Self {
             budget,
-            demand: CacheSizer::new(budget),
-            loans: BufferAccounting::new(budget.saturating_add(CHUNK).saturating_mul(2)),
+            sizer: CacheSizer::new(budget),
+            accounting: BufferAccounting::new(budget.saturating_add(CHUNK).saturating_mul(2)),
             pinned: Arc::default(),
             chunk: Mutex::default(),
             queue: Mutex::new(Queue { entries: VecDeque::new(), own_bytes: 0 }),
@@ -115,41 +115,41 @@ impl<L> TailCache<L> {
         bytes: usize,
         pin: Option<&BufferPin>,
     ) -> Option<PreparedBatches> {
-        let append_position = self.demand.appended(bytes);
+        let append_position = self.sizer.record_append(bytes);
         let pinned = pin.map_or(0, |pin| {
             if batches.iter().any(|batch| batch.size_in_bytes() > COPY_MAX) { pin.bytes() } else { 0 }
         });
         if bytes.max(pinned) > self.budget / 4 {
             return None;
         }
-        let mut kept = PreparedBatches { batches: SmallVec::with_capacity(batches.len()), own_bytes: 0 };
-        let (chunk, of_chunk) = &mut *self.chunk.lock();
+        let mut prepared = PreparedBatches { batches: SmallVec::with_capacity(batches.len()), own_bytes: 0 };
+        let (chunk, chunk_guard) = &mut *self.chunk.lock();
         for batch in batches {
             let copied = batch.size_in_bytes() <= COPY_MAX;
             let len = if copied { batch.size_in_bytes() } else { batch.head.len() };
             if chunk.capacity() - chunk.len() < len {
                 *chunk = BytesMut::with_capacity(CHUNK);
-                *of_chunk = Some(self.loans.count(CHUNK));
+                *chunk_guard = Some(self.accounting.count(CHUNK));
             }
             chunk.extend_from_slice(&batch.head);
             if copied {
                 chunk.extend_from_slice(&batch.payload);
             }
             let head = chunk.split().freeze();
-            kept.own_bytes += len + OVERHEAD;
+            prepared.own_bytes += len + OVERHEAD;
             let rest = if copied { Bytes::new() } else { batch.payload.clone() };
             let pin = if copied { None } else { pin };
-            let of_rest = match pin {
-                Some(pin) => Some(Arc::clone(pin.count(&self.loans))),
+            let rest_guard = match pin {
+                Some(pin) => Some(Arc::clone(pin.count(&self.accounting))),
                 None => {
-                    kept.own_bytes += rest.len();
-                    (!copied).then(|| self.loans.count(rest.len()))
+                    prepared.own_bytes += rest.len();
+                    (!copied).then(|| self.accounting.count(rest.len()))
                 }
             };
-            let buffers = [of_chunk.clone(), of_rest];
+            let buffers = [chunk_guard.clone(), rest_guard];
             let base = batch.header.base_offset;
             let next = batch.header.next_offset();
-            kept.batches.push(TailBatch {
+            prepared.batches.push(TailBatch {
                 base,
                 next,
                 head,
@@ -159,11 +159,11 @@ impl<L> TailCache<L> {
                 _pin: pin.cloned(),
             });
         }
-        Some(kept)
+        Some(prepared)
     }
 
     /// Counts the batches that were added to a log's tail. Call [`evict`](Self::evict) afterwards.
-    pub(crate) fn added(&self, log: &Arc<L>, up_to: Offset, own_bytes: usize) {
+    pub(crate) fn record_added(&self, log: &Arc<L>, up_to: Offset, own_bytes: usize) {
         let mut queue = self.queue.lock();
         queue.own_bytes += own_bytes;
         queue.entries.push_back(QueueEntry { log: Arc::downgrade(log), up_to, own_bytes });
@@ -176,7 +176,7 @@ impl<L> TailCache<L> {
         let mut queue = self.queue.lock();
         loop {
             let used = queue.own_bytes + self.pinned.load(Ordering::Relaxed);
-            if used <= self.demand.target_bytes() || (queue.entries.len() == 1 && used <= self.budget) {
+            if used <= self.sizer.target_bytes() || (queue.entries.len() == 1 && used <= self.budget) {
                 return None;
             }
             let entry = queue.entries.pop_front()?;
@@ -248,7 +248,7 @@ mod tests {
         let mut log = dir.create_log(&partition, TopicId::METADATA, Arc::default()).expect("creates");
         // A large batch keeps its request buffer alive. A small one keeps a chunk alive, and nine of them
         // need more than one chunk.
-        for (size, appends, kept) in [(10_000, 1, 200_000), (7500, 9, CHUNK)] {
+        for (size, appends, prepared) in [(10_000, 1, 200_000), (7500, 9, CHUNK)] {
             let mut unsent = Vec::new();
             for _ in 0..100 {
                 for _ in 0..appends {
@@ -257,7 +257,7 @@ mod tests {
                 }
                 unsent.extend(log.reader().read_cached(log.log_end() - 1, 1, log.log_end(), true));
             }
-            let held = unsent.len() * kept;
+            let held = unsent.len() * prepared;
             assert!((BUDGET..3 * BUDGET).contains(&held), "batches of {size} bytes keep {held}");
         }
     }

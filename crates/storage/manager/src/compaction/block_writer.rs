@@ -69,17 +69,17 @@ impl BlockWriter {
     /// buffer, because small writes are less efficient.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk is full or fails, and any error of `transfers`.
-    pub(crate) fn write_steps<T: IoThrottle>(&mut self, transfers: &T) -> Result<(), T::Error> {
-        let mut step = step_of(transfers);
+    /// [`StorageError`] if the disk is full or fails, and any error of `throttle`.
+    pub(crate) fn write_steps<T: IoThrottle>(&mut self, throttle: &T) -> Result<(), T::Error> {
+        let mut step = step_of(throttle);
         if self.unwritten() < step {
             return Ok(());
         }
         self.align();
         while self.unwritten() >= step {
             self.write(step)?;
-            transfers.transferred(step)?;
-            step = step_of(transfers);
+            throttle.on_transferred(step)?;
+            step = step_of(throttle);
         }
         self.align();
         Ok(())
@@ -164,8 +164,8 @@ impl BlockWriter {
 }
 
 /// Returns the size of the next write: a multiple of the page size.
-fn step_of(transfers: &impl IoThrottle) -> usize {
-    transfers.next_bytes().clamp(PAGE_BYTES, STEP) / PAGE_BYTES * PAGE_BYTES
+fn step_of(throttle: &impl IoThrottle) -> usize {
+    throttle.next_bytes().clamp(PAGE_BYTES, STEP) / PAGE_BYTES * PAGE_BYTES
 }
 
 fn set_direct(file: &File, direct: bool) -> io::Result<()> {

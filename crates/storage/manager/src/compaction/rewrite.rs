@@ -69,7 +69,7 @@ impl SegmentRewrite {
         let base = first.base_offset();
         // Hold the lock that removing the log takes, because a new log may reuse the path after a removal.
         let not_removed = reader.syncing.lock();
-        if reader.is_removed() || reader.state.read().broken {
+        if reader.is_removed() || reader.state.read().write_failed {
             return Err(StorageError::EarlierWriteFailed { path: reader.path() });
         }
         let path = reader.segment_path(base).with_extension("log.cleaned");
@@ -98,10 +98,10 @@ impl SegmentRewrite {
     ///
     /// # Errors
     /// [`StorageError::Segment`] if the offsets of the batch do not follow the last batch. Another
-    /// [`StorageError`] if the disk is full or fails, and any error of `append` or `transfers`.
+    /// [`StorageError`] if the disk is full or fails, and any error of `append` or `throttle`.
     pub fn add<T: IoThrottle>(
         &mut self,
-        transfers: &T,
+        throttle: &T,
         append: impl FnOnce(&mut Vec<u8>) -> Result<Option<BatchHeader>, T::Error>,
     ) -> Result<(), T::Error> {
         let Some(header) = append(self.out.buffer())? else { return Ok(()) };
@@ -112,7 +112,7 @@ impl SegmentRewrite {
             return Err(StorageError::Segment { path: self.out.path().to_owned(), position, what }.into());
         }
         self.next = header.next_offset();
-        self.out.write_steps(transfers)
+        self.out.write_steps(throttle)
     }
 
     /// Returns the offset after the last batch.
@@ -141,13 +141,13 @@ impl SegmentRewrite {
 
     /// Replaces the old segments with the new one. Reads of the old segments that are in progress can finish.
     /// Returns false and changes nothing if, in the meantime, the log was truncated or removed, or one of the
-    /// segments was deleted. Frees the disk space of the old segments gradually, and calls `transfers` before
+    /// segments was deleted. Frees the disk space of the old segments gradually, and calls `throttle` before
     /// each step.
     ///
     /// # Errors
     /// [`StorageError`] if the disk or the index store fails. If that happens halfway, the log accepts no
     /// more writes, and a restart recovers it.
-    pub fn replace(mut self, transfers: &impl IoThrottle) -> Result<bool, StorageError> {
+    pub fn replace(mut self, throttle: &impl IoThrottle) -> Result<bool, StorageError> {
         self.out.finish()?;
         self.keep_modification_time()?;
         let path = self.out.path();
@@ -155,11 +155,13 @@ impl SegmentRewrite {
         let reader = Arc::clone(&self.reader);
         let shared = Arc::clone(&reader.shared);
         let locks = (shared.checkpointing.lock(), reader.syncing.lock());
-        let there = {
+        let is_unchanged = {
             let state = reader.state.read();
-            sealed::position_in_log(&self.old, &state).is_some() && !state.broken && !reader.is_removed()
+            sealed::position_in_log(&self.old, &state).is_some()
+                && !state.write_failed
+                && !reader.is_removed()
         };
-        if !there {
+        if !is_unchanged {
             return Ok(false);
         }
         // The index files of the old segments would be wrong for the new one. Kafka rebuilds missing ones.
@@ -174,11 +176,11 @@ impl SegmentRewrite {
         checkpoint::write_before_replacement(&reader, &self.range())?;
         let swap = path.with_extension("swap");
         fs::rename(path, &swap).map_err(StorageError::io("rename", path))?;
-        let old = self.swap_in(&swap, &dir).inspect_err(|_| reader.state.write().broken = true)?;
+        let old = self.swap_in(&swap, &dir).inspect_err(|_| reader.state.write().write_failed = true)?;
         drop(locks);
         // Reporting 0 bytes lets the throttle pause between the steps. If it returns an error, the remaining
         // space is freed at once.
-        old.iter().try_for_each(|segment| segment.remove(&|| transfers.transferred(0).is_ok()))?;
+        old.iter().try_for_each(|segment| segment.remove(&|| throttle.on_transferred(0).is_ok()))?;
         Ok(true)
     }
 
@@ -197,7 +199,7 @@ impl SegmentRewrite {
             // Readers open files by name, so the renames and the state change must happen under the same
             // lock.
             let mut state = reader.state.write();
-            let place = sealed::position_in_log(&self.old, &state)
+            let position = sealed::position_in_log(&self.old, &state)
                 .expect("segments change only under the lock that `replace` holds");
             // Newest first: if this stops halfway, the log still has its first segment.
             for old in self.old.iter().rev() {
@@ -205,7 +207,7 @@ impl SegmentRewrite {
             }
             let path = reader.segment_path(self.segment.base);
             fs::rename(swap, &path).map_err(StorageError::io("rename", swap))?;
-            state.segments.splice(place..place + self.old.len(), [segment]);
+            state.segments.splice(position..position + self.old.len(), [segment]);
             state.corruption.retain(|corruption| !self.range().contains(&corruption.segment));
             state.file_generation = state.file_generation.wrapping_add(1);
             while state.tail.front().is_some_and(|batch| batch.base < self.end()) {

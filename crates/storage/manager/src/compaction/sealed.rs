@@ -47,7 +47,7 @@ pub struct SealedSegment {
     /// Base offset of the next segment.
     pub(crate) end: Offset,
     /// Value of `LogState::tail_truncations` when the segment was listed.
-    pub(crate) cuts: u32,
+    pub(crate) tail_truncations: u32,
 }
 
 impl LogReader {
@@ -64,7 +64,7 @@ impl LogReader {
                 size: segment.size,
                 created: segment.created,
                 end: next.base,
-                cuts: state.tail_truncations,
+                tail_truncations: state.tail_truncations,
             })
             .collect()
     }
@@ -73,15 +73,15 @@ impl LogReader {
 /// Returns the position of the segments `listed` in the log, or `None` if one is missing or the log was
 /// truncated.
 pub(crate) fn position_in_log(listed: &[SealedSegment], state: &LogState) -> Option<usize> {
-    let place = state.segment_of(listed.first()?.base_offset());
-    let found = state.segments.get(place..place + listed.len())?;
-    let same = |(old, found): (&SealedSegment, &Segment)| {
-        Arc::ptr_eq(&old.handle, &found.handle)
-            && old.size == found.size
-            && old.cuts == state.tail_truncations
+    let position = state.segment_of(listed.first()?.base_offset());
+    let current = state.segments.get(position..position + listed.len())?;
+    let same = |(old, current): (&SealedSegment, &Segment)| {
+        Arc::ptr_eq(&old.handle, &current.handle)
+            && old.size == current.size
+            && old.tail_truncations == state.tail_truncations
     };
-    let sealed = place + listed.len() < state.segments.len();
-    (sealed && listed.iter().zip(found).all(same)).then_some(place)
+    let sealed = position + listed.len() < state.segments.len();
+    (sealed && listed.iter().zip(current).all(same)).then_some(position)
 }
 
 impl SealedSegment {
@@ -92,7 +92,7 @@ impl SealedSegment {
         listed.first().is_some_and(|first| {
             let state = first.reader.state.read();
             // A replacement that failed halfway does count as a disk failure.
-            first.reader.is_removed() || !state.broken && position_in_log(listed, &state).is_none()
+            first.reader.is_removed() || !state.write_failed && position_in_log(listed, &state).is_none()
         })
     }
 
@@ -100,7 +100,7 @@ impl SealedSegment {
     #[must_use]
     pub fn is_deleted(&self) -> bool {
         let state = self.reader.state.read();
-        state.tail_truncations == self.cuts && self.end <= state.segments[0].base
+        state.tail_truncations == self.tail_truncations && self.end <= state.segments[0].base
     }
 
     /// Sets the offset up to which the log is cleaned. [`LogDir::write_cleaned_offsets`] writes it to disk.
@@ -111,7 +111,7 @@ impl SealedSegment {
         {
             // Truncations hold this lock, so none happens between the check and the update.
             let _sync = self.reader.syncing.lock();
-            if self.reader.state.read().tail_truncations != self.cuts {
+            if self.reader.state.read().tail_truncations != self.tail_truncations {
                 return;
             }
             self.reader.cleaned.store(offset, Ordering::Relaxed);
@@ -137,15 +137,15 @@ impl SealedSegment {
         self.end
     }
 
-    /// Reads the segment in steps, which `transfers` sizes and throttles. After each step, passes the
+    /// Reads the segment in steps, which `throttle` sizes and throttles. After each step, passes the
     /// complete batches to `each`. Returns false if `each` stopped the read with [`ControlFlow::Break`].
     /// `buffer` is scratch space for one step plus the beginning of an incomplete batch.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk fails or a batch is malformed, and any error of `transfers` or `each`.
+    /// [`StorageError`] if the disk fails or a batch is malformed, and any error of `throttle` or `each`.
     pub fn read<T: IoThrottle>(
         &self,
-        transfers: &T,
+        throttle: &T,
         buffer: &mut Vec<u8>,
         mut each: impl FnMut(BatchChunk<'_>) -> Result<ControlFlow<()>, T::Error>,
     ) -> Result<bool, T::Error> {
@@ -153,11 +153,11 @@ impl SealedSegment {
         // The buffer has `filled` bytes from `position` on.
         let mut position = 0;
         let mut filled = 0;
-        let mut sum = 0;
+        let mut running_digest = 0;
         while position < self.size {
-            let step = transfers.next_bytes();
+            let step = throttle.next_bytes();
             let got = self.read_step(&file, position + filled as u64, step, filled, buffer)?;
-            transfers.transferred(got)?;
+            throttle.on_transferred(got)?;
             filled += got;
             let mut len = 0;
             while let Some(header) = self.header(position + len as u64, &buffer[len..filled])? {
@@ -174,11 +174,11 @@ impl SealedSegment {
                     return Err(self.reader.unreadable(self.handle.base, position + len as u64).into());
                 }
                 len += header.size_in_bytes();
-                sum = digest(sum, &header);
+                running_digest = digest(running_digest, &header);
             }
             if len > 0 {
-                let piece = BatchChunk { bytes: &buffer[..len], segment: self, position };
-                if each(piece)?.is_break() {
+                let chunk = BatchChunk { bytes: &buffer[..len], segment: self, position };
+                if each(chunk)?.is_break() {
                     return Ok(false);
                 }
                 buffer.copy_within(len..filled, 0);
@@ -192,7 +192,9 @@ impl SealedSegment {
         // index. Otherwise a rewrite or upload would hide their corruption.
         let view = self.reader.views().into_iter().find(|view| Arc::ptr_eq(&view.handle, &self.handle));
         match view.map(|view| self.reader.with_index(&view, Index::end)).transpose()? {
-            Some(end) if end.digest != sum => Err(self.reader.unreadable(self.handle.base, 0).into()),
+            Some(end) if end.digest != running_digest => {
+                Err(self.reader.unreadable(self.handle.base, 0).into())
+            }
             _ => Ok(true),
         }
     }

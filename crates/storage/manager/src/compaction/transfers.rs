@@ -14,5 +14,5 @@ pub trait IoThrottle {
     ///
     /// # Errors
     /// The compaction must stop.
-    fn transferred(&self, bytes: usize) -> Result<(), Self::Error>;
+    fn on_transferred(&self, bytes: usize) -> Result<(), Self::Error>;
 }

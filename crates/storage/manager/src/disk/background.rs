@@ -45,14 +45,14 @@ impl BackgroundThrottle {
     }
 
     /// Reports the duration of a sync that has just ended, and that an acknowledgement was waiting for.
-    pub fn synced(&self, took: Duration) {
-        self.with(|state, now| state.synced(took, now));
+    pub fn record_sync(&self, took: Duration) {
+        self.with(|state, now| state.record_sync(took, now));
     }
 
     /// Reports the duration of an append that has just ended.
-    pub(crate) fn appended(&self, took: Duration) {
+    pub(crate) fn record_append(&self, took: Duration) {
         if took > SLOW_APPEND {
-            self.with(|state, now| state.appended(took, now));
+            self.with(|state, now| state.record_append(took, now));
         }
     }
 
@@ -64,8 +64,8 @@ impl BackgroundThrottle {
     }
 
     /// Reports that a backlog read missed the page cache.
-    pub(crate) fn read_from_disk(&self) {
-        self.with(ThrottleState::read_from_disk);
+    pub(crate) fn record_disk_read(&self) {
+        self.with(ThrottleState::record_disk_read);
     }
 
     /// True if, within the last second, a backlog read went to the disk and foreground traffic was delayed.
@@ -88,7 +88,7 @@ impl BackgroundThrottle {
 
 impl std::fmt::Debug for BackgroundThrottle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Background").finish_non_exhaustive()
+        f.debug_struct("BackgroundThrottle").finish_non_exhaustive()
     }
 }
 

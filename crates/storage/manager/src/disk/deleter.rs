@@ -38,16 +38,16 @@ struct Queue {
 struct RemovedLog {
     path: PathBuf,
     /// Segment files that readers may still be using, with their base offsets.
-    read: OpenFiles,
+    open_files: OpenFiles,
 }
 
 impl Deleter {
-    /// Queues the directory `path` of a removed log for deletion. `read` lists the files that readers may
-    /// still be using. Failures are logged, and the deletion is retried at the next startup.
-    pub(crate) fn delete(&self, path: PathBuf, read: OpenFiles) {
+    /// Queues the directory `path` of a removed log for deletion. `open_files` lists the files that readers
+    /// may still be using. Failures are logged, and the deletion is retried at the next startup.
+    pub(crate) fn delete(&self, path: PathBuf, open_files: OpenFiles) {
         {
             let mut queue = self.work.queue.lock();
-            queue.logs.push(RemovedLog { path, read });
+            queue.logs.push(RemovedLog { path, open_files });
             if queue.running {
                 return;
             }
@@ -85,9 +85,9 @@ impl Deleter {
 }
 
 fn run(work: &Work) {
-    let gently = || ![&work.hurry, &work.disk_full].iter().any(|flag| flag.load(Ordering::Relaxed));
+    let is_gradual = || ![&work.hurry, &work.disk_full].iter().any(|flag| flag.load(Ordering::Relaxed));
     loop {
-        let RemovedLog { path, read } = {
+        let RemovedLog { path, open_files } = {
             let mut queue = work.queue.lock();
             match queue.logs.pop() {
                 Some(log) => log,
@@ -97,7 +97,7 @@ fn run(work: &Work) {
                 }
             }
         };
-        if let Err(error) = gradual_delete::remove_dir(&path, &read, &gently) {
+        if let Err(error) = gradual_delete::remove_dir(&path, &open_files, &is_gradual) {
             tracing::warn!(path = %path.display(), %error, "cannot delete a removed log: the deletion will \
                 be retried at the next startup");
         }

@@ -23,15 +23,15 @@ const STEP: u64 = 2 << 20;
 /// Segment files that readers may still be using, with their base offsets.
 pub(crate) type OpenFiles = Vec<(Offset, Weak<File>)>;
 
-/// Deletes the renamed directory of a removed log. `read` lists the files that readers may still be using.
-/// Disk space is freed in small steps as long as `gently` returns true.
+/// Deletes the renamed directory of a removed log. `in_use` lists the files that readers may still be using.
+/// Disk space is freed in small steps as long as `is_gradual` returns true.
 ///
 /// # Errors
 /// Any I/O error.
 pub(crate) fn remove_dir(
     dir: &Path,
-    read: &[(Offset, Weak<File>)],
-    gently: &dyn Fn() -> bool,
+    in_use: &[(Offset, Weak<File>)],
+    is_gradual: &dyn Fn() -> bool,
 ) -> io::Result<()> {
     // Removing a symbolic link must leave the files behind it intact, so do not truncate them.
     if fs::symlink_metadata(dir)?.is_dir() {
@@ -39,9 +39,13 @@ pub(crate) fn remove_dir(
             let entry = entry?;
             let name = entry.file_name();
             let Some((base, "log")) = name.to_str().and_then(names::parse_segment) else { continue };
-            let read =
-                read.iter().find(|(read, _)| *read == base).map_or_else(Weak::new, |(_, file)| file.clone());
-            open_if_unused(&entry.path(), &read, |_| true).iter().for_each(|file| shorten(file, gently));
+            let in_use = in_use
+                .iter()
+                .find(|(in_use, _)| *in_use == base)
+                .map_or_else(Weak::new, |(_, file)| file.clone());
+            open_if_unused(&entry.path(), &in_use, |_| true)
+                .iter()
+                .for_each(|file| shorten(file, is_gradual));
         }
     }
     fs::remove_dir_all(dir)
@@ -52,19 +56,19 @@ pub(crate) fn remove_dir(
 /// file with this log directory.
 pub(crate) fn open_if_unused(
     path: &Path,
-    read: &Weak<File>,
+    open_file: &Weak<File>,
     expected: impl Fn(&Metadata) -> bool,
 ) -> Option<File> {
-    let found = fs::symlink_metadata(path).ok()?;
-    let own = found.is_file() && found.nlink() == 1 && expected(&found);
-    let unread = own && found.len() > STEP && read.strong_count() == 0;
+    let metadata = fs::symlink_metadata(path).ok()?;
+    let own = metadata.is_file() && metadata.nlink() == 1 && expected(&metadata);
+    let unread = own && metadata.len() > STEP && open_file.strong_count() == 0;
     unread.then(|| File::options().write(true).open(path).ok()).flatten()
 }
 
 /// Truncates a file step by step, until the remainder is small enough to be freed at once.
-pub(crate) fn shorten(file: &File, gently: &dyn Fn() -> bool) {
-    let mut size = file.metadata().map_or(0, |found| found.len());
-    while size > STEP && gently() {
+pub(crate) fn shorten(file: &File, is_gradual: &dyn Fn() -> bool) {
+    let mut size = file.metadata().map_or(0, |metadata| metadata.len());
+    while size > STEP && is_gradual() {
         // Truncate at multiples of `STEP`. Responses in socket buffers still reference the file's pages, and
         // truncating within a page would fill the rest of that page with zeros.
         size = (size - 1) / STEP * STEP;
@@ -76,7 +80,7 @@ pub(crate) fn shorten(file: &File, gently: &dyn Fn() -> bool) {
 }
 
 /// Returns the path with Kafka's `.deleted` suffix. Such files are removed during startup.
-pub(crate) fn deleted(path: &Path) -> PathBuf {
+pub(crate) fn deleted_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".deleted");
     name.into()
@@ -90,7 +94,7 @@ pub(crate) fn remove_if_there(path: &Path) -> Result<(), StorageError> {
 }
 
 pub(crate) fn mark_deleted_if_exists(path: &Path) -> Result<(), StorageError> {
-    match fs::rename(path, deleted(path)) {
+    match fs::rename(path, deleted_path(path)) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StorageError::io("rename", path)(e)),
         _ => Ok(()),
     }

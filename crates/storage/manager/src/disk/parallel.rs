@@ -21,9 +21,9 @@ pub fn in_parallel<T: Send, R: Send>(items: Vec<T>, threads: usize, work: impl F
     let left = Mutex::new(items.into_iter().enumerate());
     let next = || left.lock().next();
     on_threads(threads, &|| {
-        while let Some((place, item)) = next() {
+        while let Some((index, item)) = next() {
             let result = work(item);
-            results.lock()[place] = Some(result);
+            results.lock()[index] = Some(result);
         }
     });
     results.into_inner().into_iter().flatten().collect()

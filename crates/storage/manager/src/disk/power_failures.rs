@@ -39,7 +39,7 @@ struct Disk {
     contents: BTreeMap<u64, Content>,
     /// Keeps the files open, so that their inode numbers are not reused after a removal.
     open: Vec<File>,
-    cuts: Vec<TempDir>,
+    crash_states: Vec<TempDir>,
 }
 
 /// Runs `work`, which changes the fully synced log in the directory `path`. Returns a copy of the log
@@ -47,22 +47,23 @@ struct Disk {
 pub(crate) fn during(path: &Path, work: impl FnOnce()) -> Vec<TempDir> {
     let names = names_in(path);
     let path = path.to_owned();
-    let mut disk = Disk { path, names, contents: BTreeMap::new(), open: Vec::new(), cuts: Vec::new() };
+    let mut disk =
+        Disk { path, names, contents: BTreeMap::new(), open: Vec::new(), crash_states: Vec::new() };
     for name in disk.names.clone().values() {
         disk.sync(&File::open(disk.path.join(name)).expect("opens"), true);
     }
     DISK.set(Some(disk));
     work();
     let mut disk = DISK.take().expect("was set");
-    disk.cut();
-    disk.cuts
+    disk.record_crash_states();
+    disk.crash_states
 }
 
 /// Records that a file or directory is about to be synced. `with_time` is false for fdatasync.
 pub(crate) fn before_sync(file: &File, with_time: bool) {
     DISK.with_borrow_mut(|disk| {
         if let Some(disk) = disk {
-            disk.cut();
+            disk.record_crash_states();
             disk.sync(file, with_time);
         }
     });
@@ -70,23 +71,23 @@ pub(crate) fn before_sync(file: &File, with_time: bool) {
 
 impl Disk {
     fn sync(&mut self, file: &File, with_time: bool) {
-        let found = file.metadata().expect("is open");
-        if found.is_dir() {
+        let metadata = file.metadata().expect("is open");
+        if metadata.is_dir() {
             self.names = names_in(&self.path);
             return;
         }
         // Open the file again, because `file` may have been opened with `O_DIRECT`.
         let again = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let content = self.contents.entry(found.ino()).or_default();
+        let content = self.contents.entry(metadata.ino()).or_default();
         content.bytes = fs::read(&again).expect("reads");
-        content.modified = if with_time { found.modified().ok() } else { None };
+        content.modified = if with_time { metadata.modified().ok() } else { None };
         self.open.push(File::open(again).expect("opens"));
     }
 
     /// Saves a copy of the directory for each state that a power failure could leave now. Each file whose
     /// name has changed since the last directory sync may have its old or its new name, and the bits of
     /// `stored` enumerate these combinations.
-    fn cut(&mut self) {
+    fn record_crash_states(&mut self) {
         let now = names_in(&self.path);
         let all: BTreeSet<u64> = self.names.keys().chain(now.keys()).copied().collect();
         let (changed, same): (Vec<u64>, Vec<u64>) =
@@ -98,7 +99,7 @@ impl Disk {
             // A new name replaces the file that had it before.
             let files = old.chain(new.into_iter().map(|(_, file)| (*file, now.get(file))));
             let copy = self.copy(files.filter_map(|(file, name)| Some((name?, file))).collect());
-            self.cuts.push(copy);
+            self.crash_states.push(copy);
         }
     }
 

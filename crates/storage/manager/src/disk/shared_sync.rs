@@ -17,7 +17,7 @@ pub(crate) struct SharedSync {
 
 impl SharedSync {
     /// Records a change that has been written, but not synced. Does not wait for a running sync.
-    pub(crate) fn changed(&self) {
+    pub(crate) fn record_change(&self) {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -42,14 +42,14 @@ mod tests {
     fn syncs_again_only_after_a_change_or_a_failure() {
         let shared = SharedSync::default();
         let is_due = || shared.sync(|| Err(StorageError::EarlierWriteFailed { path: "dir".into() })).is_err();
-        shared.changed();
+        shared.record_change();
         assert!(is_due() && is_due());
         shared.sync(|| Ok(())).expect("succeeds");
         assert!(!is_due());
 
-        shared.changed();
+        shared.record_change();
         let change_during_the_sync = || {
-            shared.changed();
+            shared.record_change();
             Ok(())
         };
         shared.sync(change_during_the_sync).expect("succeeds");

@@ -12,9 +12,9 @@ const FRACTION: u64 = 16;
 
 /// Returns the size of a path's volume and its free space, both in bytes.
 pub(crate) fn space(path: &Path) -> Result<(u64, u64), StorageError> {
-    let found = rustix::fs::statvfs(path).map_err(StorageError::os("read the free space of", path))?;
-    let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-    Ok((bytes(found.f_blocks), bytes(found.f_bavail)))
+    let stats = rustix::fs::statvfs(path).map_err(StorageError::os("read the free space of", path))?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+    Ok((bytes(stats.f_blocks), bytes(stats.f_bavail)))
 }
 
 /// Checks that the disk of the existing `path` has space for `bytes` more bytes, in addition to the reserve.

@@ -24,7 +24,7 @@ const NO_FAILURE: &[u8] = b"0";
 pub(crate) struct SyncFailureFlag {
     file: File,
     /// Number of syncs that have begun and not succeeded.
-    open: Mutex<usize>,
+    unfinished: Mutex<usize>,
     is_suspect: bool,
 }
 
@@ -32,15 +32,16 @@ impl SyncFailureFlag {
     /// Reads the flag from the lock file. `foreign` is true if the directory was last used by a broker other
     /// than Ottla, and that broker crashed.
     ///
-    /// A flag that was set by an earlier run stays set until [`verified`](Self::verified) is called.
+    /// A flag that was set by an earlier run stays set until [`on_logs_verified`](Self::on_logs_verified) is
+    /// called.
     pub(crate) fn new(file: File, foreign: bool) -> Self {
         let mut byte = [0];
         let is_suspect = foreign || file.read_exact_at(&mut byte, 0).is_err() || byte != NO_FAILURE;
-        let witness = Self { file, open: Mutex::new(0), is_suspect };
+        let flag = Self { file, unfinished: Mutex::new(0), is_suspect };
         if is_suspect {
-            witness.begin();
+            flag.begin();
         }
-        witness
+        flag
     }
 
     /// True if the page cache may contain pages from the previous run that will never reach the disk.
@@ -49,16 +50,16 @@ impl SyncFailureFlag {
     }
 
     /// Records that all logs have been verified. Must be called at most once.
-    pub(crate) fn verified(&self) {
+    pub(crate) fn on_logs_verified(&self) {
         if self.is_suspect {
-            self.succeeded();
+            self.record_success();
         }
     }
 
     /// Runs a sync of segments with the flag set. The flag stays set if the sync fails.
     pub(crate) fn watch(&self, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
         self.begin();
-        sync().inspect(|()| self.succeeded())
+        sync().inspect(|()| self.record_success())
     }
 
     /// Probes the disk by writing and syncing the second byte of the lock file.
@@ -67,7 +68,7 @@ impl SyncFailureFlag {
     }
 
     fn begin(&self) {
-        let mut open = self.open.lock();
+        let mut open = self.unfinished.lock();
         *open += 1;
         if *open == 1 && self.file.write_all_at(SUSPECT, 0).is_err() {
             // A full disk must not prevent startup or a sync. An empty file also means that a sync may have
@@ -76,8 +77,8 @@ impl SyncFailureFlag {
         }
     }
 
-    fn succeeded(&self) {
-        let mut open = self.open.lock();
+    fn record_success(&self) {
+        let mut open = self.unfinished.lock();
         *open = open.saturating_sub(1);
         if *open == 0 {
             // If this write fails, the only effect is that the next startup is slower.
@@ -113,7 +114,7 @@ mod tests {
         let first = start();
         first.watch(|| Ok(())).expect("succeeds");
         assert!(first.is_cache_suspect() && start().is_cache_suspect(), "no run has verified the logs");
-        first.verified();
+        first.on_logs_verified();
         let second = start();
         assert!(!second.is_cache_suspect());
         let sync = || {

@@ -69,8 +69,8 @@ impl Log {
 
         let mut state = reader.state.write();
         state.segments.retain(|other| other.base != base);
-        let place = state.segments.partition_point(|other| other.base < base);
-        state.segments.insert(place, segment);
+        let position = state.segments.partition_point(|other| other.base < base);
+        state.segments.insert(position, segment);
         state.file_generation = state.file_generation.wrapping_add(1);
         Ok(())
     }

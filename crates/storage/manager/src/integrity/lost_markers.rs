@@ -54,11 +54,11 @@ impl Log {
         }
         let (end, producers) =
             snapshot.and_then(|(end, bytes)| Some((end, decode(&bytes)?))).unwrap_or_default();
-        let mut known = KnownOutcomes { end, producers, stored: Vec::new() };
+        let mut outcomes = KnownOutcomes { end, producers, stored: Vec::new() };
         for offset in lost.offsets() {
-            known.stored.extend(reader.aborted(offset..offset + 1, stored_end)?);
+            outcomes.stored.extend(reader.aborted(offset..offset + 1, stored_end)?);
         }
-        let SyntheticMarkers { by_gap, undecided } = lost.decide(&known);
+        let SyntheticMarkers { by_gap, undecided } = lost.decide(&outcomes);
         if !undecided.is_empty() {
             let what = format!(
                 "the lost offsets are too few for the markers of the producers {undecided:?}, so a salvage \

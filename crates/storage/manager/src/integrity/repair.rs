@@ -59,22 +59,22 @@ impl LogReader {
         block: &Block,
         source: &mut RepairSource<'_>,
     ) -> Result<RepairResult, StorageError> {
-        let mut own = vec![0; block.len()];
-        self.read_stored(view, block.bytes.start, &mut own)?;
-        let spans = block.corruption(&own, &self.epochs());
-        let mut bytes = own.clone();
+        let mut local = vec![0; block.len()];
+        self.read_stored(view, block.bytes.start, &mut local)?;
+        let spans = block.corruption(&local, &self.epochs());
+        let mut bytes = local.clone();
         let copied = spans
             .into_iter()
             .map(|span| fill(&mut bytes, span, source))
             .fold(RepairResult::All, RepairResult::max);
-        let is_whole = block.is_intact(&bytes);
+        let is_intact = block.is_intact(&bytes);
         // The block is also written if it was intact as read, because that read may have come from the page
         // cache while the scrub saw different bytes on the disk.
-        if is_whole || (bytes != own && block.has_whole_headers(&bytes)) {
+        if is_intact || (bytes != local && block.has_intact_headers(&bytes)) {
             self.overwrite(view, block, &bytes)?;
         }
         Ok(match copied {
-            _ if is_whole => RepairResult::All,
+            _ if is_intact => RepairResult::All,
             RepairResult::All => RepairResult::ContentDiffers,
             copied => copied,
         })
@@ -91,9 +91,10 @@ impl LogReader {
         let path = self.segment_path(view.handle.base);
         file.write_all_at(bytes, block.bytes.start).map_err(StorageError::io("repair", &path))?;
         self.correct_file_time(view.handle.base);
-        let synced = self.shared.witness.watch(|| file.sync_data().map_err(StorageError::io("sync", &path)));
+        let synced =
+            self.shared.sync_failure.watch(|| file.sync_data().map_err(StorageError::io("sync", &path)));
         // After a failed sync, unsynced appends to this file may be lost.
-        synced.inspect_err(|_| self.state.write().broken = true)?;
+        synced.inspect_err(|_| self.state.write().write_failed = true)?;
         self.record_corruption(view, block, bytes)
     }
 }
@@ -107,7 +108,7 @@ fn fill(block: &mut [u8], (span, offsets): Span, source: &mut RepairSource<'_>) 
     while at < span.end && next < offsets.end {
         let fetched = source(next, span.end - at).unwrap_or_else(|| {
             copied = RepairResult::NoCopy;
-            batches(&block[at..]).next().map_or_else(Bytes::new, |(_, own)| Bytes::copy_from_slice(own))
+            batches(&block[at..]).next().map_or_else(Bytes::new, |(_, local)| Bytes::copy_from_slice(local))
         });
         let before = at;
         for (header, batch) in batches(&fetched).take_while(has_valid_crc) {

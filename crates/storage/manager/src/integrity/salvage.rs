@@ -62,12 +62,12 @@ impl Log {
     ) -> Result<bool, StorageError> {
         let shared = &self.reader.shared;
         let config = loader.config();
-        let (mut state, found) =
+        let (mut state, examined) =
             examine(shared, &LogLocation::of(self.partition()), self.topic_id(), &config)?;
         // The new log stays closed for now, because no checkpoint may be written before its gaps are filled.
         state.closed.clone_from(&self.reader.state.read().closed);
-        let log = Self::new(shared, self.partition(), found.topic_id, state, None, config);
-        let result = log.fill_gaps(found, loader, consent);
+        let log = Self::new(shared, self.partition(), examined.topic_id, state, None, config);
+        let result = log.fill_gaps(examined, loader, consent);
         if !matches!(result, Ok(true)) {
             shared.register(&self.reader);
         }
@@ -78,35 +78,36 @@ impl Log {
     /// offsets, and then finishes loading the log. The producer state is rebuilt from the changed log.
     fn fill_gaps(
         mut self,
-        mut found: ExaminedLog,
+        mut examined: ExaminedLog,
         loader: Box<dyn PartitionLoader>,
         consent: &mut ConfirmSalvage<'_>,
     ) -> Result<bool, StorageError> {
         // A snapshot that covers only synced batches is usable even if the end of the log is lost.
-        let known = found.checkpoint.as_ref();
-        let snapshots = known.map(|it| valid_snapshots(&self.reader, it, it.recovery_point)).transpose()?;
-        let stored_end = known.map_or(0, |it| it.aborted_end.min(it.recovery_point));
+        let old_checkpoint = examined.checkpoint.as_ref();
+        let snapshots =
+            old_checkpoint.map(|it| valid_snapshots(&self.reader, it, it.recovery_point)).transpose()?;
+        let stored_end = old_checkpoint.map_or(0, |it| it.aborted_end.min(it.recovery_point));
         let GapBatches { batches, presumed_aborts } =
-            self.gap_batches(&found.judgement.gaps, snapshots.and_then(|it| it.latest), stored_end)?;
+            self.gap_batches(&examined.plan.gaps, snapshots.and_then(|it| it.latest), stored_end)?;
         if !consent(&SalvagePlan {
-            lost: found.judgement.missing().cloned().collect(),
+            lost: examined.plan.missing().cloned().collect(),
             aborted: presumed_aborts,
         }) {
             return Ok(false);
         }
         let earlier = self.reader.shared.stored_loss(self.partition(), self.topic_id());
-        let loss = found.judgement.salvaged(earlier, self.log_end());
+        let loss = examined.plan.salvaged(earlier, self.log_end());
         self.set_loss(Some(LogLoss::salvaged(
             Some(loss),
             None,
-            found.mismatched_segment.unwrap_or(Offset::MAX),
+            examined.mismatched_segment.unwrap_or(Offset::MAX),
         )))?;
-        found.cleanup.apply(&self)?;
+        examined.cleanup.apply(&self)?;
         batches.iter().try_for_each(|batches| self.insert_segment(batches))?;
-        found.checkpoint.iter_mut().for_each(checkpoint::Checkpoint::forget_producers);
-        found.findings.replay_end = self.log_end();
+        examined.checkpoint.iter_mut().for_each(checkpoint::Checkpoint::forget_producers);
+        examined.producer_scan.replay_end = self.log_end();
         self.reader.state.write().aborted_end = 0;
-        load::finish(self, &found, loader).map(|()| true)
+        load::finish(self, &examined, loader).map(|()| true)
     }
 
     /// Discards the records in `ranges`, which must be all known corrupt ranges of one segment, in order.
@@ -226,7 +227,7 @@ fn copy(
                 if from
                     .corruption()
                     .iter()
-                    .all(|known| !(offsets.start..offsets.end).contains(&known.offsets.start)) =>
+                    .all(|corruption| !(offsets.start..offsets.end).contains(&corruption.offsets.start)) =>
             {
                 break;
             }
@@ -252,7 +253,7 @@ impl IoThrottle for Unthrottled {
         usize::MAX
     }
 
-    fn transferred(&self, _: usize) -> Result<(), StorageError> {
+    fn on_transferred(&self, _: usize) -> Result<(), StorageError> {
         Ok(())
     }
 }

@@ -81,7 +81,7 @@ impl LogReader {
             self.read_or_zeros(start - skipped as u64, out, |at, out| {
                 read_past_cache(&path, at, out).map_err(StorageError::io("read", &path))
             })?;
-            self.examine(&view, &run, &out[skipped..len])?;
+            self.verify_blocks(&view, &run, &out[skipped..len])?;
             let next = if last.bytes.end < view.size { last.offsets.end } else { view.end };
             Ok(Some(ScrubStep { bytes: last.bytes.end - start, next }))
         })

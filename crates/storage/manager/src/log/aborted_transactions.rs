@@ -32,9 +32,10 @@ impl Log {
         if reader.shared.store.last(Family::Index, &key(end), &key(Offset::MAX))?.is_some() {
             changes.delete_range(Family::Index, &key(end), &key(Offset::MAX));
         }
-        for one in new {
-            let value = [one.producer_id, one.first_offset, one.last_stable_offset].map(i64::to_le_bytes);
-            changes.put(Family::Index, &key(one.last_offset), value.as_flattened());
+        for transaction in new {
+            let value = [transaction.producer_id, transaction.first_offset, transaction.last_stable_offset]
+                .map(i64::to_le_bytes);
+            changes.put(Family::Index, &key(transaction.last_offset), value.as_flattened());
         }
         crate::check_free_space(&reader.shared.path, changes.size_in_bytes() as u64)?;
         changes.commit()?;
@@ -50,9 +51,9 @@ impl Log {
     pub fn forget_aborted(&mut self, first_offsets: &[Offset]) -> Result<(), StorageError> {
         let Some((first, last)) = first_offsets.first().zip(first_offsets.last()) else { return Ok(()) };
         let mut changes = self.reader.shared.store.changes();
-        for one in self.reader.aborted(*first..last + 1, self.reader.aborted_end())? {
-            if first_offsets.binary_search(&one.first_offset).is_ok() {
-                changes.delete(Family::Index, &names::aborted_key(self.partition(), one.last_offset));
+        for transaction in self.reader.aborted(*first..last + 1, self.reader.aborted_end())? {
+            if first_offsets.binary_search(&transaction.first_offset).is_ok() {
+                changes.delete(Family::Index, &names::aborted_key(self.partition(), transaction.last_offset));
             }
         }
         if changes.is_empty() { Ok(()) } else { changes.commit() }
@@ -84,10 +85,10 @@ impl LogReader {
         }
         let [from, to] = [offsets.start, end].map(|offset| names::aborted_key(self.partition(), offset));
         self.shared.store.scan(Family::Index, &from, &to, |key, value| {
-            let Some(one) = decode(key, value) else { return ControlFlow::Continue(()) };
-            found.extend((one.first_offset < offsets.end).then_some(one));
+            let Some(transaction) = decode(key, value) else { return ControlFlow::Continue(()) };
+            found.extend((transaction.first_offset < offsets.end).then_some(transaction));
             // Transactions that end later have no records below this last stable offset.
-            if one.last_stable_offset < offsets.end {
+            if transaction.last_stable_offset < offsets.end {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())

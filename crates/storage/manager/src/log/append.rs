@@ -68,12 +68,12 @@ impl Log {
         let mut all: Option<AppendInfo> = None;
         while !left.is_empty() {
             let rolled = self.roll_if_due(&left[0])?;
-            let (now, later) = left.split_at(self.fitting(left));
-            let (position, bytes) = self.append_group(now, pin)?;
-            let last_offset = now.last().map_or(NO_TIMESTAMP, |batch| batch.header.last_offset());
+            let (group, later) = left.split_at(self.fitting(left));
+            let (position, bytes) = self.append_group(group, pin)?;
+            let last_offset = group.last().map_or(NO_TIMESTAMP, |batch| batch.header.last_offset());
             all = Some(match all {
                 None => AppendInfo {
-                    base_offset: now[0].header.base_offset,
+                    base_offset: group[0].header.base_offset,
                     last_offset,
                     position,
                     bytes,
@@ -88,7 +88,7 @@ impl Log {
 
     fn check_order(&self, batches: &[StampedBatch]) -> Result<(), StorageError> {
         let state = self.reader.state.read();
-        if state.broken {
+        if state.write_failed {
             return Err(StorageError::EarlierWriteFailed { path: self.reader.path() });
         }
         let mut log_end = state.log_end;
@@ -182,7 +182,7 @@ impl Log {
         let Some(sealed) = sealed else { return Ok(()) };
         let file = self.reader.open_segment(&sealed.handle)?;
         // Truncating the file to its current size frees the space reserved beyond its end.
-        file.set_len(sealed.size).map_err(|e| self.broken("truncate", e))?;
+        file.set_len(sealed.size).map_err(|e| self.mark_broken("truncate", e))?;
         self.reader.correct_file_time(sealed.handle.base);
         Ok(())
     }
@@ -197,7 +197,7 @@ impl Log {
             index.shrink();
             *state.active().handle.index.lock() = SealedIndex::Unstored(Arc::new(index));
             state.segments.push(Segment::new(base, now));
-            state.stored = None;
+            state.stored_index = None;
         }
         self.release_preallocation()?;
         self.reader.mark_dirty();
@@ -230,12 +230,12 @@ impl Log {
             // Remove the partial write. After a later and shorter append, some of its bytes would otherwise
             // remain beyond the log end.
             if file.set_len(position).is_err() {
-                self.reader.state.write().broken = true;
+                self.reader.state.write().write_failed = true;
             }
             return Err(StorageError::io("append to", self.reader.segment_path(handle.base))(source));
         }
-        shared.background.appended(shared.clock.monotonic().saturating_sub(began));
-        shared.write_behind.appended(&handle, bytes);
+        shared.background.record_append(shared.clock.monotonic().saturating_sub(began));
+        shared.write_behind.record_append(&handle, bytes);
         if batches[0].header.max_timestamp == NO_TIMESTAMP {
             self.reader.correct_file_time(handle.base);
         }
@@ -264,18 +264,18 @@ impl Log {
     /// Makes written batches visible to readers.
     fn publish(&self, batches: &[StampedBatch], bytes: usize, pin: Option<&BufferPin>) {
         let shared = &self.reader.shared;
-        let kept = shared.tail.prepare(batches, bytes, pin);
+        let prepared = shared.tail.prepare(batches, bytes, pin);
         let mut own_bytes = None;
         let log_end = {
             let mut state = self.reader.state.write();
             for batch in batches {
-                let noted = state.add_batch(&batch.header, self.config.index_interval_bytes);
-                assert!(noted, "the segment was not rolled before a batch that it cannot hold");
+                let is_added = state.add_batch(&batch.header, self.config.index_interval_bytes);
+                assert!(is_added, "the segment was not rolled before a batch that it cannot hold");
             }
-            match kept {
-                Some(kept) => {
-                    own_bytes = Some(kept.own_bytes());
-                    state.tail.extend(kept.batches);
+            match prepared {
+                Some(prepared) => {
+                    own_bytes = Some(prepared.own_bytes());
+                    state.tail.extend(prepared.batches);
                 }
                 None => state.tail.clear(),
             }
@@ -283,7 +283,7 @@ impl Log {
         };
         if let Some(own_bytes) = own_bytes {
             // Evict without this log's lock, because evicting locks other logs.
-            shared.tail.added(&self.reader, log_end, own_bytes);
+            shared.tail.record_added(&self.reader, log_end, own_bytes);
             while let Some((log, up_to)) = shared.tail.evict() {
                 log.evict_tail(up_to);
             }

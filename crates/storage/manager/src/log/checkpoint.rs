@@ -100,10 +100,10 @@ impl Checkpoint {
         }
     }
 
-    /// Returns the first offset that must be in a file, considering only the segments from index `place` on.
+    /// Returns the first offset that must be in a file, considering only the segments from index `index` on.
     /// Skips segments that are empty, or that compaction was about to merge into an earlier one.
-    pub(crate) fn next_needed(&self, place: usize) -> Offset {
-        let needed = self.segments.iter().skip(place).find(|segment| segment.size != UNVERIFIED);
+    pub(crate) fn next_needed(&self, index: usize) -> Offset {
+        let needed = self.segments.iter().skip(index).find(|segment| segment.size != UNVERIFIED);
         needed.map_or(self.log_end, |segment| segment.base.min(self.log_end))
     }
 
@@ -215,7 +215,7 @@ pub(crate) fn stage(reader: &LogReader, state: &LogState, changes: &mut Changes<
         checkpoint.synced_snapshot = None;
     }
     changes.put(Family::Index, &names::checkpoint_key(partition), &checkpoint.to_bytes());
-    describe_index(reader, state, changes);
+    stage_index(reader, state, changes);
     if fits && snapshots.version != snapshots.stored_version {
         for (slot, snapshot) in [(0, &snapshots.latest), (1, &snapshots.synced)] {
             let key = names::snapshot_key(partition, slot);
@@ -244,11 +244,12 @@ pub(crate) fn stage(reader: &LogReader, state: &LogState, changes: &mut Changes<
 }
 
 /// Adds the chunks of the active segment's index that changed since the last checkpoint.
-fn describe_index(reader: &LogReader, state: &LogState, changes: &mut Changes<'_>) {
+fn stage_index(reader: &LogReader, state: &LogState, changes: &mut Changes<'_>) {
     let partition = reader.partition();
     let base = state.active().base;
-    let usable =
-        state.stored.filter(|stored| stored.base == base && stored.generation == state.index.generation());
+    let usable = state
+        .stored_index
+        .filter(|stored| stored.base == base && stored.generation == state.index.generation());
     let from = match usable {
         Some(stored) => {
             if stored.entries == state.index.len() {
@@ -282,7 +283,7 @@ fn describe_index(reader: &LogReader, state: &LogState, changes: &mut Changes<'_
 pub(crate) fn mark_committed(reader: &LogReader, written: PendingCheckpoint) {
     {
         let mut state = reader.state.write();
-        state.stored = Some(written.stored);
+        state.stored_index = Some(written.stored);
         state.snapshots.stored_version = written.snapshots;
     }
     for (handle, index) in written.sealed {
@@ -307,7 +308,7 @@ pub(crate) fn write_one(reader: &Arc<LogReader>, log_start: bool, synced: bool) 
 /// Same as [`write_one`], but does not write `leader-epoch-checkpoint`.
 pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Result<(), StorageError> {
     let mut changes = reader.shared.store.changes();
-    let done = {
+    let pending = {
         let state = reader.state.read();
         if log_start {
             let at_start = if state.remote_start.is_some() { state.snapshots.latest.as_ref() } else { None };
@@ -321,7 +322,7 @@ pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Re
     } else {
         changes.commit()?
     }
-    mark_committed(reader, done);
+    mark_committed(reader, pending);
     Ok(())
 }
 
@@ -334,19 +335,19 @@ pub(crate) fn write_before_replacement(
 ) -> Result<(), StorageError> {
     let partition = reader.partition();
     let mut changes = reader.shared.store.changes();
-    let done = {
+    let pending = {
         let state = reader.state.read();
-        let done = stage(reader, &state, &mut changes);
-        let mut checkpoint = done.checkpoint.clone();
+        let pending = stage(reader, &state, &mut changes);
+        let mut checkpoint = pending.checkpoint.clone();
         for replaced in checkpoint.segments.iter_mut().filter(|segment| range.contains(&segment.base)) {
             replaced.size = UNVERIFIED;
             changes.delete(Family::Index, &names::sealed_key(partition, replaced.base));
         }
         changes.put(Family::Index, &names::checkpoint_key(partition), &checkpoint.to_bytes());
-        done
+        pending
     };
     changes.commit_synced()?;
-    mark_committed(reader, done);
+    mark_committed(reader, pending);
     write_epochs(reader)
 }
 

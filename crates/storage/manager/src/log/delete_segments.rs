@@ -8,7 +8,7 @@ use std::{fs, path::PathBuf, sync::Arc, time::UNIX_EPOCH};
 use ottla_types::{Millis, Offset, millis};
 
 use crate::{
-    disk::gradual_delete::{deleted, mark_deleted_if_exists, remove_if_there},
+    disk::gradual_delete::{deleted_path, mark_deleted_if_exists, remove_if_there},
     error::StorageError,
     log::{Log, checkpoint, old_segment::OldSegment, reader::LogReader, state::Segment},
     names,
@@ -37,14 +37,14 @@ pub struct DetachedSegments {
 }
 
 impl DetachedSegments {
-    /// Removes the files, which frees their disk space. As long as `gently` returns true, they are freed in
-    /// small steps. Otherwise they are freed at once, which is faster but delays other syncs on the disk.
+    /// Removes the files, which frees their disk space. As long as `is_gradual` returns true, they are freed
+    /// in small steps. Otherwise they are freed at once, which is faster but delays other syncs on the disk.
     /// Ignores missing files, because the log may have been deleted or moved in the meantime.
     ///
     /// # Errors
     /// [`StorageError`] if the disk fails.
-    pub fn remove_files(&self, gently: &dyn Fn() -> bool) -> Result<(), StorageError> {
-        self.segments.iter().try_for_each(|segment| segment.remove(gently))?;
+    pub fn remove_files(&self, is_gradual: &dyn Fn() -> bool) -> Result<(), StorageError> {
+        self.segments.iter().try_for_each(|segment| segment.remove(is_gradual))?;
         self.others.iter().try_for_each(|path| remove_if_there(path))
     }
 
@@ -68,11 +68,11 @@ impl Log {
     /// # Errors
     /// [`StorageError`] if the disk or the index store fails.
     pub fn delete_below_start(&mut self) -> Result<DeletionStats, StorageError> {
-        let mut head = DetachedSegments::default();
-        let detached = self.reader.detach_below_start(&mut head);
+        let mut detached_segments = DetachedSegments::default();
+        let result = self.reader.detach_below_start(&mut detached_segments);
         // Free the space at once instead of gradually, even if detaching failed partway.
-        head.remove_files(&|| false).and(detached)?;
-        Ok(head.deletion)
+        detached_segments.remove_files(&|| false).and(result)?;
+        Ok(detached_segments.deletion)
     }
 
     /// Begins a new segment at the log end, so that all earlier segments can be deleted. Does nothing if the
@@ -101,7 +101,7 @@ impl LogReader {
     #[must_use]
     pub fn last_write(&self, base: Offset) -> Option<Millis> {
         let path = self.segment_path(base);
-        let modified = fs::metadata(&path).and_then(|found| found.modified()).ok()?;
+        let modified = fs::metadata(&path).and_then(|metadata| metadata.modified()).ok()?;
         let modified = Millis::from(modified.duration_since(UNIX_EPOCH).ok()?);
         let written = self.shared.clock.file_time(modified);
         if written != modified {
@@ -120,8 +120,8 @@ impl LogReader {
     }
 
     /// Removes the segments that lie completely below the log start from the log, and renames their files to
-    /// `.deleted`. Adds the segments to `head`, also if an error follows. The caller removes the files later.
-    /// The active segment always stays, as in Kafka; see [`Log::roll`].
+    /// `.deleted`. Adds the segments to `detached_segments`, also if an error follows. The caller removes the
+    /// files later. The active segment always stays, as in Kafka; see [`Log::roll`].
     ///
     /// The log start offset is synced first, so that after a crash the log begins at the same offset no
     /// matter which files are gone. The next startup or the next call removes the remaining files.
@@ -131,10 +131,13 @@ impl LogReader {
     ///
     /// # Errors
     /// [`StorageError`] if the disk or the index store fails.
-    pub fn detach_below_start(self: &Arc<Self>, head: &mut DetachedSegments) -> Result<(), StorageError> {
+    pub fn detach_below_start(
+        self: &Arc<Self>,
+        detached_segments: &mut DetachedSegments,
+    ) -> Result<(), StorageError> {
         // Read the log start before the sync, because the owner may advance it afterwards, and only this
         // value is known to be durable.
-        let (start, cuts) = {
+        let (start, tail_truncations) = {
             let state = self.state.read();
             (state.log_start, state.tail_truncations)
         };
@@ -145,18 +148,18 @@ impl LogReader {
         }
         let checkpointing = self.shared.checkpointing.lock();
         let _sync = self.syncing.lock();
-        if self.is_removed() || self.state.read().tail_truncations != cuts {
+        if self.is_removed() || self.state.read().tail_truncations != tail_truncations {
             return Ok(());
         }
         if self.state.read().remote_start.is_some() {
             checkpoint::write_epochs(self).or_else(StorageError::unless_temporary)?;
         }
-        let Some(last) = self.detach_oldest_segments(start, head)? else { return Ok(()) };
+        let Some(last) = self.detach_oldest_segments(start, detached_segments)? else { return Ok(()) };
         drop(checkpointing);
         let dir = self.path();
         for path in self.shared.files.with_descriptor_retry(|| kafka_files(&dir, last))? {
             mark_deleted_if_exists(&path)?;
-            head.others.push(deleted(&path));
+            detached_segments.others.push(deleted_path(&path));
         }
         Ok(())
     }
@@ -167,7 +170,7 @@ impl LogReader {
     fn detach_oldest_segments(
         self: &Arc<Self>,
         start: Offset,
-        head: &mut DetachedSegments,
+        detached_segments: &mut DetachedSegments,
     ) -> Result<Option<Offset>, StorageError> {
         let dropped: Vec<Segment> = {
             let mut state = self.state.write();
@@ -183,13 +186,13 @@ impl LogReader {
             state.corruption.retain(|corruption| corruption.segment >= base);
             state.segments.drain(..first).collect()
         };
-        head.deletion.segments += dropped.len();
-        head.deletion.bytes += dropped.iter().map(|segment| segment.size).sum::<u64>();
+        detached_segments.deletion.segments += dropped.len();
+        detached_segments.deletion.bytes += dropped.iter().map(|segment| segment.size).sum::<u64>();
         let old = |segment: &Segment| OldSegment::new(self, &segment.handle);
         // Oldest first: after a crash, the remaining segments still form one contiguous run.
         let renamed =
             dropped.iter().try_for_each(|segment| mark_deleted_if_exists(&self.segment_path(segment.base)));
-        head.segments.extend(dropped.iter().map(old));
+        detached_segments.segments.extend(dropped.iter().map(old));
         renamed?;
         let mut changes = self.shared.store.changes();
         for segment in &dropped {

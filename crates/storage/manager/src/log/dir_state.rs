@@ -72,7 +72,7 @@ pub(crate) struct DirState<L> {
     pub(crate) previous_broker_epoch: Option<i64>,
     pub(crate) logs: Mutex<BTreeMap<TopicPartition, RegisteredLog<L>>>,
     /// The indexes of sealed segments that are kept in memory, oldest first.
-    pub(crate) sealed: Mutex<VecDeque<Arc<Index>>>,
+    pub(crate) sealed_indexes: Mutex<VecDeque<Arc<Index>>>,
     /// True if the index store may have unsynced log starts, losses or deletions, from this process or from a
     /// killed one.
     pub(crate) unsynced: Mutex<bool>,
@@ -87,7 +87,7 @@ pub(crate) struct DirState<L> {
     pub(crate) truncation_sync: SharedSync,
     pub(crate) high_watermarks_file: HighWatermarksFile,
     /// Holds the directory's lock file, and records in it whether a sync may have failed.
-    pub(crate) witness: SyncFailureFlag,
+    pub(crate) sync_failure: SyncFailureFlag,
 }
 
 /// Offsets from Kafka's checkpoint files.
@@ -120,10 +120,10 @@ pub(crate) struct HighWatermarksFile {
 
 impl HighWatermarksFile {
     /// Records that a high watermark has decreased, or that its log was removed.
-    pub(crate) fn lowered(&self, partition: &TopicPartition) {
+    pub(crate) fn record_lowered(&self, partition: &TopicPartition) {
         if &*partition.topic != METADATA_TOPIC {
             *self.too_high.lock().entry(partition.clone()).or_default() += 1;
-            self.writes.changed();
+            self.writes.record_change();
         }
     }
 }
@@ -154,8 +154,8 @@ impl<L> DirState<L> {
     /// Returns a number that makes the name of a directory unique.
     pub(crate) fn unique(&self, topic_id: TopicId) -> u128 {
         let wall = u128::from(self.clock.wall().0.unsigned_abs());
-        let turn = u128::from(self.name_counter.fetch_add(1, Ordering::Relaxed));
-        topic_id.0.as_u128() ^ (wall << 32) ^ turn
+        let counter = u128::from(self.name_counter.fetch_add(1, Ordering::Relaxed));
+        topic_id.0.as_u128() ^ (wall << 32) ^ counter
     }
 
     /// True if the partition has a log, open or closed.
@@ -165,7 +165,7 @@ impl<L> DirState<L> {
 
     /// True if the partition has an open log.
     pub(crate) fn is_open(&self, partition: &TopicPartition) -> bool {
-        self.logs.lock().get(partition).is_some_and(|known| known.reader.strong_count() > 0)
+        self.logs.lock().get(partition).is_some_and(|log| log.reader.strong_count() > 0)
     }
 
     /// Deletes the store's entries of a partition that has no open log.
@@ -216,7 +216,7 @@ impl<L> DirState<L> {
 
     /// Keeps a sealed segment's index in memory for a while.
     pub(crate) fn keep_index(&self, index: &Arc<Index>) {
-        let mut sealed = self.sealed.lock();
+        let mut sealed = self.sealed_indexes.lock();
         if sealed.len() >= SEALED_INDEXES {
             sealed.pop_front();
         }

@@ -21,7 +21,7 @@ use crate::{
 impl SharedDir {
     /// Writes `replication-offset-checkpoint`.
     pub(crate) fn write_high_watermarks(&self) -> Result<(), StorageError> {
-        self.high_watermarks_file.writes.changed();
+        self.high_watermarks_file.writes.record_change();
         self.write_changed_high_watermarks()
     }
 
@@ -38,7 +38,7 @@ impl SharedDir {
         let loaded: HashMap<_, _> = self.lines().into_iter().collect();
         for (partition, stored) in &self.kafka_checkpoints.high_watermarks {
             if *stored > loaded.get(partition).map_or(0, |line| line.high_watermark) {
-                self.high_watermarks_file.lowered(partition);
+                self.high_watermarks_file.record_lowered(partition);
             }
         }
         self.write_or_remove_high_watermarks()

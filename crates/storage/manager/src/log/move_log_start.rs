@@ -100,14 +100,14 @@ impl Log {
         Ok(())
     }
 
-    /// Attaches the remote prefix `head` to this log, which must start at the prefix's `local_start`. The
+    /// Attaches the remote prefix `prefix` to this log, which must start at the prefix's `local_start`. The
     /// change is synced. The owner must rebuild the producer state afterwards, because transactions may begin
     /// in the prefix.
     ///
     /// # Errors
     /// [`StorageError`] if the store fails.
-    pub fn attach_remote_prefix(&mut self, head: &RemotePrefix) -> Result<(), StorageError> {
-        let start = start_after(head);
+    pub fn attach_remote_prefix(&mut self, prefix: &RemotePrefix) -> Result<(), StorageError> {
+        let start = start_after(prefix);
         let checkpointing = self.reader.shared.checkpointing.lock();
         let mut state = self.reader.state.write();
         state.snapshots.latest = None;
@@ -124,20 +124,20 @@ impl Log {
         self.reader.leave_remote_snapshot()
     }
 
-    /// Removes all batches and restarts the log at the end of the remote prefix `head`. After a crash, the
+    /// Removes all batches and restarts the log at the end of the remote prefix `prefix`. After a crash, the
     /// log is in either the old or the new state.
     ///
     /// # Errors
     /// Same as [`Log::truncate_to`].
-    pub fn start_from(&mut self, head: &RemotePrefix) -> Result<(), StorageError> {
-        self.truncate_fully(&start_after(head))?;
+    pub fn start_from(&mut self, prefix: &RemotePrefix) -> Result<(), StorageError> {
+        self.truncate_fully(&start_after(prefix))?;
         self.reader.leave_remote_snapshot()
     }
 }
 
 /// Returns the start entry of a local log that follows this remote prefix.
-fn start_after(head: &RemotePrefix) -> LogStart {
-    let producers = if head.producers.is_blank() { Bytes::new() } else { head.producers.snapshot() };
-    let remote = RemoteStart::between(head.log_start, head.local_start, head.epochs.entries());
-    LogStart { offset: head.local_start, remote, producers }
+fn start_after(prefix: &RemotePrefix) -> LogStart {
+    let producers = if prefix.producers.is_blank() { Bytes::new() } else { prefix.producers.snapshot() };
+    let remote = RemoteStart::between(prefix.log_start, prefix.local_start, prefix.epochs.entries());
+    LogStart { offset: prefix.local_start, remote, producers }
 }

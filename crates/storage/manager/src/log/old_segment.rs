@@ -10,7 +10,7 @@ use std::{
 use ottla_types::Offset;
 
 use crate::{
-    disk::gradual_delete::{deleted, open_if_unused, remove_if_there, shorten},
+    disk::gradual_delete::{deleted_path, open_if_unused, remove_if_there, shorten},
     error::StorageError,
     log::reader::LogReader,
     segment::file_cache::SegmentHandle,
@@ -25,7 +25,7 @@ pub(crate) struct OldSegment {
     /// Identifies the renamed file, because the file of a newer segment may get the same name.
     file: Option<FileId>,
     /// The file, if readers have not finished with it.
-    read: Weak<File>,
+    open_file: Weak<File>,
 }
 
 /// Inode number and creation time. The number alone is not enough, because file systems reuse it.
@@ -38,27 +38,28 @@ fn id_of(file: &Metadata) -> FileId {
 impl OldSegment {
     /// Closes a segment's file, which has been renamed. The caller must hold the log's `syncing` lock.
     pub(crate) fn new(log: &Arc<LogReader>, handle: &SegmentHandle) -> Self {
-        let renamed = fs::symlink_metadata(deleted(&log.segment_path(handle.base)));
+        let renamed = fs::symlink_metadata(deleted_path(&log.segment_path(handle.base)));
         let file = renamed.ok().map(|renamed| id_of(&renamed));
-        Self { log: Arc::downgrade(log), base: handle.base, file, read: handle.close() }
+        Self { log: Arc::downgrade(log), base: handle.base, file, open_file: handle.close() }
     }
 
-    /// Removes the file and frees its disk space: in small steps as long as `gently` returns true, otherwise
-    /// at once. Does nothing if the log was closed or removed, because a new log may then have a file with
-    /// the same name.
+    /// Removes the file and frees its disk space: in small steps as long as `is_gradual` returns true,
+    /// otherwise at once. Does nothing if the log was closed or removed, because a new log may then have a
+    /// file with the same name.
     ///
     /// # Errors
     /// [`StorageError`] if the disk fails.
-    pub(crate) fn remove(&self, gently: &dyn Fn() -> bool) -> Result<(), StorageError> {
+    pub(crate) fn remove(&self, is_gradual: &dyn Fn() -> bool) -> Result<(), StorageError> {
         let Some(log) = self.log.upgrade() else { return Ok(()) };
-        let path = deleted(&log.segment_path(self.base));
+        let path = deleted_path(&log.segment_path(self.base));
         let unread = {
             // Removing the log takes this lock, too.
             let _not_removed = log.syncing.lock();
             if log.is_removed() {
                 return Ok(());
             }
-            let unread = open_if_unused(&path, &self.read, |found| self.file == Some(id_of(found)));
+            let unread =
+                open_if_unused(&path, &self.open_file, |metadata| self.file == Some(id_of(metadata)));
             if unread.is_some() {
                 // Make the rename durable before the file is shortened. A power failure could otherwise bring
                 // back the shortened file under its old name, and recovery would delete all records after it.
@@ -66,7 +67,7 @@ impl OldSegment {
             }
             unread
         };
-        unread.iter().for_each(|file| shorten(file, gently));
+        unread.iter().for_each(|file| shorten(file, is_gradual));
         remove_if_there(&path)
     }
 }

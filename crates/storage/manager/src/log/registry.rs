@@ -73,7 +73,7 @@ impl SharedDir {
 
     /// Adds the partition's open log to the next checkpoint.
     pub(crate) fn mark_dirty(&self, partition: &TopicPartition) {
-        let open = self.logs.lock().get(partition).and_then(|known| known.reader.upgrade());
+        let open = self.logs.lock().get(partition).and_then(|registered| registered.reader.upgrade());
         open.iter().for_each(LogReader::mark_dirty);
     }
 
@@ -83,13 +83,14 @@ impl SharedDir {
         let partition = reader.partition();
         {
             let mut logs = self.logs.lock();
-            if logs.get(partition).is_some_and(|known| known.reader.as_ptr() != Arc::as_ptr(reader)) {
+            if logs.get(partition).is_some_and(|registered| registered.reader.as_ptr() != Arc::as_ptr(reader))
+            {
                 return Ok(());
             }
             logs.remove(partition);
         }
         if reader.high_watermark.load(Ordering::Relaxed) > 0 {
-            self.high_watermarks_file.lowered(partition);
+            self.high_watermarks_file.record_lowered(partition);
         }
         self.commit_to_sync(self.deletions_for(partition))
     }
@@ -142,23 +143,27 @@ impl SharedDir {
     /// Returns the offsets of all logs except the metadata log, one entry for each line of a checkpoint file.
     pub(crate) fn lines(&self) -> Vec<(TopicPartition, CheckpointOffsets)> {
         let logs = self.logs.lock();
-        let line = |registered: &RegisteredLog<LogReader>| match registered.reader.upgrade() {
+        let offsets_of = |registered: &RegisteredLog<LogReader>| match registered.reader.upgrade() {
             Some(reader) => Some(CheckpointOffsets::of(&reader)),
             None => registered.closed,
         };
-        let known = |(partition, registered)| Some((TopicPartition::clone(partition), line(registered)?));
-        logs.iter().filter(|(partition, _)| &*partition.topic != METADATA_TOPIC).filter_map(known).collect()
+        let to_entry =
+            |(partition, registered)| Some((TopicPartition::clone(partition), offsets_of(registered)?));
+        logs.iter()
+            .filter(|(partition, _)| &*partition.topic != METADATA_TOPIC)
+            .filter_map(to_entry)
+            .collect()
     }
 
-    /// Durably replaces Kafka's checkpoint file `name`. `keep` selects each partition's offset, or returns
-    /// `None` to leave the partition out.
+    /// Durably replaces Kafka's checkpoint file `name`. `select_offset` selects each partition's offset, or
+    /// returns `None` to leave the partition out.
     pub(crate) fn write_text(
         &self,
         name: &str,
         lines: &[(TopicPartition, CheckpointOffsets)],
-        keep: &dyn Fn(&CheckpointOffsets) -> Option<Offset>,
+        select_offset: &dyn Fn(&CheckpointOffsets) -> Option<Offset>,
     ) -> Result<(), StorageError> {
-        let kept: Vec<_> = lines.iter().filter_map(|(p, line)| Some((p, keep(line)?))).collect();
+        let kept: Vec<_> = lines.iter().filter_map(|(p, line)| Some((p, select_offset(line)?))).collect();
         let text = text::offsets_text(kept.into_iter());
         self.files.with_descriptor_retry(|| text::replace(&self.path.join(name), text.as_bytes(), true))
     }

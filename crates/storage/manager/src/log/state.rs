@@ -202,9 +202,9 @@ pub(crate) struct LogState {
     pub(crate) tail_truncations: u32,
     pub(crate) snapshots: ProducerSnapshots,
     /// `None` if the index chunks in the store cannot be reused.
-    pub(crate) stored: Option<StoredIndexPrefix>,
+    pub(crate) stored_index: Option<StoredIndexPrefix>,
     /// True after a failed write or sync. The log then accepts no more writes.
-    pub(crate) broken: bool,
+    pub(crate) write_failed: bool,
     /// Known corrupt ranges, ordered by segment and position. No range is longer than a block.
     pub(crate) corruption: Vec<CorruptRange>,
     /// The store has the aborted transactions whose markers are before this offset.
@@ -244,8 +244,8 @@ impl LogState {
             file_generation: 0,
             tail_truncations: 0,
             snapshots: ProducerSnapshots::empty_at(offset),
-            stored: None,
-            broken: false,
+            stored_index: None,
+            write_failed: false,
             corruption: Vec::new(),
             aborted_end: 0,
             closed: None,

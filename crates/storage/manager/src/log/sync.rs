@@ -26,24 +26,24 @@ impl LogReader {
             }
         }
         let _one_at_a_time = self.syncing.lock();
-        let (targets, end, names_too, bytes, snapshots) = {
+        let (handles, end, sync_dir_entries, bytes, snapshots) = {
             let mut state = self.state.write();
-            if state.broken {
+            if state.write_failed {
                 return Err(StorageError::EarlierWriteFailed { path: self.path() });
             }
             if state.recovery_point >= offset {
                 return Ok(state.recovery_point);
             }
             let from = state.segment_of(state.recovery_point);
-            let targets: SmallVec<[Arc<SegmentHandle>; 2]> = state.segments[from..]
+            let handles: SmallVec<[Arc<SegmentHandle>; 2]> = state.segments[from..]
                 .iter()
                 .filter(|segment| segment.size > 0)
                 .map(|segment| Arc::clone(&segment.handle))
                 .collect();
-            let names_too = std::mem::take(&mut state.dir_unsynced);
-            (targets, state.log_end, names_too, state.unsynced_bytes, state.snapshots.clone())
+            let sync_dir_entries = std::mem::take(&mut state.dir_unsynced);
+            (handles, state.log_end, sync_dir_entries, state.unsynced_bytes, state.snapshots.clone())
         };
-        let files: Result<Vec<_>, StorageError> = targets
+        let files: Result<Vec<_>, StorageError> = handles
             .iter()
             .map(|handle| {
                 self.shared.files.get(handle, !self.is_removed(), || self.segment_path(handle.base))
@@ -51,10 +51,10 @@ impl LogReader {
             .collect();
         let files = files.inspect_err(|_| {
             // No sync was attempted, so the state on disk is unchanged. The next call tries again.
-            self.state.write().dir_unsynced |= names_too;
+            self.state.write().dir_unsynced |= sync_dir_entries;
         })?;
         let started = self.shared.clock.monotonic();
-        let synced = self.sync_files(&targets, &files, names_too);
+        let synced = self.sync_files(&handles, &files, sync_dir_entries);
         self.shared.flushes.add(self.shared.clock.monotonic().saturating_sub(started));
         let mut state = self.state.write();
         match synced {
@@ -69,11 +69,11 @@ impl LogReader {
             }
             Err(error) if error.is_out_of_descriptors() => {
                 // The next call tries again, also for the directories.
-                state.dir_unsynced |= names_too;
+                state.dir_unsynced |= sync_dir_entries;
                 Err(error)
             }
             Err(error) => {
-                state.broken = true;
+                state.write_failed = true;
                 Err(error)
             }
         }
@@ -87,20 +87,20 @@ impl LogReader {
         is_behind && state.recovery_point < state.log_end
     }
 
-    /// Syncs the segment files, and then the directory entries if `names_too` is true.
+    /// Syncs the segment files, and then the directory entries if `sync_dir_entries` is true.
     fn sync_files(
         &self,
-        targets: &[Arc<SegmentHandle>],
+        handles: &[Arc<SegmentHandle>],
         files: &[Arc<File>],
-        names_too: bool,
+        sync_dir_entries: bool,
     ) -> Result<(), StorageError> {
-        self.shared.witness.watch(|| {
-            targets.iter().zip(files).try_for_each(|(handle, file)| {
+        self.shared.sync_failure.watch(|| {
+            handles.iter().zip(files).try_for_each(|(handle, file)| {
                 rustix::fs::fdatasync(&**file)
                     .map_err(|e| StorageError::os("sync", self.segment_path(handle.base))(e))
             })
         })?;
-        if names_too { self.sync_all_names() } else { Ok(()) }
+        if sync_dir_entries { self.sync_metadata_and_dirs() } else { Ok(()) }
     }
 
     /// Syncs the directory entries of the log's files, unless they are already synced. The caller must hold
@@ -113,16 +113,17 @@ impl LogReader {
         if !std::mem::take(&mut self.state.write().dir_unsynced) {
             return Ok(());
         }
-        self.sync_all_names().inspect_err(|_| self.state.write().dir_unsynced = true)
+        self.sync_metadata_and_dirs().inspect_err(|_| self.state.write().dir_unsynced = true)
     }
 
     /// Syncs `partition.metadata` and the directory entries. A power failure could otherwise leave synced
     /// records without a topic id.
-    fn sync_all_names(&self) -> Result<(), StorageError> {
+    fn sync_metadata_and_dirs(&self) -> Result<(), StorageError> {
         let path = self.path();
-        let room = &self.shared.files;
-        room.with_descriptor_retry(|| text::sync_data_if_there(&path.join(names::PARTITION_METADATA)))?;
-        room.with_descriptor_retry(|| text::sync_path(&path))?;
-        self.shared.dir_sync.sync(|| room.with_descriptor_retry(|| text::sync_path(&self.shared.path)))
+        let file_cache = &self.shared.files;
+        file_cache
+            .with_descriptor_retry(|| text::sync_data_if_there(&path.join(names::PARTITION_METADATA)))?;
+        file_cache.with_descriptor_retry(|| text::sync_path(&path))?;
+        self.shared.dir_sync.sync(|| file_cache.with_descriptor_retry(|| text::sync_path(&self.shared.path)))
     }
 }

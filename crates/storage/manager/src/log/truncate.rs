@@ -48,7 +48,7 @@ impl Log {
     /// [`StorageError`] if the disk fails. The log then accepts no more writes. If the disk refuses a write
     /// because it is full, or the system is out of file descriptors, nothing has changed.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), StorageError> {
-        self.check_not_broken()?;
+        self.check_writable()?;
         if offset >= self.log_end() {
             self.forget_epochs_from(offset);
             return Ok(());
@@ -67,7 +67,7 @@ impl Log {
         let point = self.reader.truncation_point(offset, self.config.index_interval_bytes)?;
         // Open the files before the state changes. If file descriptors ran out later, the truncation could be
         // neither completed nor reverted.
-        let (file, leftovers) = self.prepare_truncation(&point, offset)?;
+        let (file, stale_files) = self.prepare_truncation(&point, offset)?;
         self.lower_cleaned(offset)?;
         let kept = point.segment + 1;
         let position = point.position;
@@ -80,7 +80,7 @@ impl Log {
                     .map_err(StorageError::io("truncate a segment of", self.reader.path()))?;
                 self.reader.correct_file_time(old.segments[kept - 1].base);
             }
-            partition_files::remove_all(leftovers)?;
+            partition_files::remove_all(stale_files)?;
             self.sync_truncation(file.as_deref())
         })
     }
@@ -91,7 +91,7 @@ impl Log {
     fn sync_truncation(&self, file: Option<&File>) -> Result<(), StorageError> {
         if let Some(file) = file {
             let sync = || file.sync_data().map_err(StorageError::io("sync a segment of", self.reader.path()));
-            self.reader.shared.witness.watch(sync)?;
+            self.reader.shared.sync_failure.watch(sync)?;
         }
         self.reader.sync_dir().or_else(StorageError::unless_temporary)
     }
@@ -104,10 +104,10 @@ impl Log {
         offset: Offset,
     ) -> Result<(Option<Arc<File>>, Vec<PathBuf>), StorageError> {
         let handle = Arc::clone(&self.reader.state.read().segments[point.segment].handle);
-        let leftovers = self.leftovers(Some(handle.base), offset)?;
-        let there = point.position > 0 || self.reader.segment_path(handle.base).exists();
-        let file = if there { Some(self.reader.open_segment(&handle)?) } else { None };
-        Ok((file, leftovers))
+        let stale_files = self.list_stale_kafka_files(Some(handle.base), offset)?;
+        let file_exists = point.position > 0 || self.reader.segment_path(handle.base).exists();
+        let file = if file_exists { Some(self.reader.open_segment(&handle)?) } else { None };
+        Ok((file, stale_files))
     }
 
     /// Removes all batches. The next record gets `offset`, which is also the new log start.
@@ -120,13 +120,13 @@ impl Log {
 
     /// Removes all batches, and restarts the log at `start`, with its producer state and remote prefix.
     pub(crate) fn truncate_fully(&mut self, start: &LogStart) -> Result<(), StorageError> {
-        self.check_not_broken()?;
+        self.check_writable()?;
         let offset = start.offset;
         self.lower_high_watermark(offset)?;
         let shared = Arc::clone(&self.reader.shared);
         let checkpointing = shared.checkpointing.lock();
         let _sync = self.reader.syncing.lock();
-        let leftovers = self.leftovers(Some(Offset::MIN), offset)?;
+        let stale_files = self.list_stale_kafka_files(Some(Offset::MIN), offset)?;
         self.lower_cleaned(offset)?;
         // Write `leader-epoch-checkpoint`. Without that file and the store, recovery would expect the log to
         // begin at 0.
@@ -136,7 +136,7 @@ impl Log {
         let old = self.change_state(checkpointing, true, |_| new)?;
         self.change_files(|| {
             self.remove_segments(&old.segments, true)?;
-            partition_files::remove_all(leftovers)?;
+            partition_files::remove_all(stale_files)?;
             self.sync_truncation(None)?;
             if offset == 0 {
                 return Ok(());
@@ -174,28 +174,28 @@ impl Log {
         is_full_truncation: bool,
         truncate: impl FnOnce(&mut LogState) -> LogState,
     ) -> Result<LogState, StorageError> {
-        let (old, log_start, synced) = {
+        let (old, must_store_log_start, must_sync) = {
             let mut state = self.reader.state.write();
             let mut new = truncate(&mut state);
             new.file_generation = state.file_generation.wrapping_add(1);
             new.tail_truncations = state.tail_truncations.wrapping_add(1);
             // A lowered log start must be synced, because after a power failure, the old log start could be
             // beyond the log end, which would empty the log.
-            let log_start = is_full_truncation || new.log_start < state.log_start;
-            let synced = log_start || state.recovery_point > new.log_end;
-            (std::mem::replace(&mut *state, new), log_start, synced)
+            let must_store_log_start = is_full_truncation || new.log_start < state.log_start;
+            let must_sync = must_store_log_start || state.recovery_point > new.log_end;
+            (std::mem::replace(&mut *state, new), must_store_log_start, must_sync)
         };
         // Write without a sync (`false`), which follows below once the lock is released.
-        if let Err(error) = checkpoint::store_one(&self.reader, log_start, false) {
+        if let Err(error) = checkpoint::store_one(&self.reader, must_store_log_start, false) {
             self.restore_state(old, &error);
             return Err(error);
         }
         drop(checkpointing);
         // The checkpoint must be durable before `leader-epoch-checkpoint` is created, because recovery
         // expects a checkpoint whenever it finds that file.
-        if synced || !self.reader.path().join(crate::names::EPOCHS).exists() {
+        if must_sync || !self.reader.path().join(crate::names::EPOCHS).exists() {
             let shared = &self.reader.shared;
-            shared.truncation_sync.changed();
+            shared.truncation_sync.record_change();
             self.change_files(|| shared.truncation_sync.sync(|| shared.store.sync()))?;
         }
         // The store also has the epochs, so a failed write can be left to the next checkpoint.
@@ -214,23 +214,23 @@ impl Log {
             old.file_generation = state.file_generation.wrapping_add(1);
             old.tail_truncations = state.tail_truncations;
             // The store may have a part of the new state, so the next checkpoint writes everything again.
-            old.stored = None;
+            old.stored_index = None;
             old.tail.clear();
             old.snapshots.version = old.snapshots.version.wrapping_add(1);
             *state = old;
         } else {
-            state.broken = true;
+            state.write_failed = true;
         }
     }
 
     /// Changes the files after the state has changed. A failure stops all further writes, because the files
     /// then contain batches beyond the log end, and a new append would overwrite only the first of them.
     fn change_files(&self, change: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
-        change().inspect_err(|_| self.reader.state.write().broken = true)
+        change().inspect_err(|_| self.reader.state.write().write_failed = true)
     }
 
-    fn check_not_broken(&self) -> Result<(), StorageError> {
-        if self.reader.state.read().broken {
+    fn check_writable(&self) -> Result<(), StorageError> {
+        if self.reader.state.read().write_failed {
             Err(StorageError::EarlierWriteFailed { path: self.reader.path() })
         } else {
             Ok(())
@@ -238,7 +238,11 @@ impl Log {
     }
 
     /// Lists Kafka's index and snapshot files that will not fit the truncated log.
-    fn leftovers(&self, last_segment: Option<Offset>, log_end: Offset) -> Result<Vec<PathBuf>, StorageError> {
+    fn list_stale_kafka_files(
+        &self,
+        last_segment: Option<Offset>,
+        log_end: Offset,
+    ) -> Result<Vec<PathBuf>, StorageError> {
         let dir = self.reader.path();
         self.reader
             .shared
@@ -306,8 +310,8 @@ fn state_after(old: &mut LogState, point: TruncationPoint, offset: Offset) -> Lo
         file_generation: old.file_generation,
         tail_truncations: old.tail_truncations,
         snapshots,
-        stored: None,
-        broken: false,
+        stored_index: None,
+        write_failed: false,
         corruption: old
             .corruption
             .iter()
@@ -323,8 +327,8 @@ impl LogReader {
     /// Finds the truncation point that removes every batch at or after `offset`, which must be greater than
     /// the first segment's base offset. `interval` is `index.interval.bytes`.
     fn truncation_point(&self, offset: Offset, interval: u32) -> Result<TruncationPoint, StorageError> {
-        let place = self.state.read().segment_of(offset);
-        let view = self.state.read().view(place).expect("a log has a segment");
+        let segment_index = self.state.read().segment_of(offset);
+        let view = self.state.read().view(segment_index).expect("a log has a segment");
         let base = view.handle.base;
         let mut index = self.with_index(&view, Index::clone)?;
         let mut kept = Segment::new(base, 0);
@@ -336,10 +340,15 @@ impl LogReader {
         kept.max_timestamp = entry.max_before;
         if floor.is_some() && base + i64::from(entry.relative) < offset {
             self.walk(&view, (kept.size, SKIP_NONE), |_, _, header| {
-                let goes_on = header.next_offset() <= offset && kept.add_batch(&mut index, &header, interval);
-                Ok((!goes_on || header.next_offset() == offset).then_some(()))
+                let is_kept = header.next_offset() <= offset && kept.add_batch(&mut index, &header, interval);
+                Ok((!is_kept || header.next_offset() == offset).then_some(()))
             })?;
         }
-        Ok(TruncationPoint { segment: place, position: kept.size, index, max_timestamp: kept.max_timestamp })
+        Ok(TruncationPoint {
+            segment: segment_index,
+            position: kept.size,
+            index,
+            max_timestamp: kept.max_timestamp,
+        })
     }
 }

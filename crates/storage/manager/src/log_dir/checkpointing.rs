@@ -13,7 +13,7 @@ use crate::{
 
 /// Size in bytes at which a batch of changes is committed. It must be small enough for RocksDB to store a
 /// batch in the reserved disk space.
-const STEP: usize = 1 << 20;
+const COMMIT_BYTES: usize = 1 << 20;
 
 /// Writes one of Kafka's checkpoint files.
 type WriteFile<'a> = dyn Fn() -> Result<(), StorageError> + Sync + 'a;
@@ -48,47 +48,47 @@ impl LogDir {
         let dirty: Vec<Arc<LogReader>> =
             std::mem::take(&mut *self.shared.dirty.lock()).iter().filter_map(Weak::upgrade).collect();
         let mut report = CheckpointReport::default();
-        let mut left = &dirty[..];
-        let mut done = Ok(());
-        while !left.is_empty() {
+        let mut remaining = &dirty[..];
+        let mut result = Ok(());
+        while !remaining.is_empty() {
             let mut changes = self.shared.store.changes();
-            let mut described = Vec::new();
-            let before = left;
-            while let Some(reader) = left.split_off_first() {
+            let mut staged = Vec::new();
+            let uncommitted = remaining;
+            while let Some(reader) = remaining.split_off_first() {
                 reader.clear_dirty();
                 let state = reader.state.read();
                 if !self.shared.has_room_for_producers(state.snapshots.unstored_bytes()) {
                     reader.mark_dirty();
                 } else if !reader.is_removed() && state.closed.is_none() {
-                    described.push((reader, checkpoint::stage(reader, &state, &mut changes)));
+                    staged.push((reader, checkpoint::stage(reader, &state, &mut changes)));
                 }
-                if changes.size_in_bytes() >= STEP {
+                if changes.size_in_bytes() >= COMMIT_BYTES {
                     break;
                 }
             }
-            report.logs += described.len();
+            report.logs += staged.len();
             report.bytes += changes.size_in_bytes();
             // The checkpoint must be durable before `leader-epoch-checkpoint` is written, because recovery
             // expects a checkpoint whenever it finds that file.
-            let has_new_epochs = described.iter().any(|(reader, _)| reader.state.read().epochs_changed);
+            let has_new_epochs = staged.iter().any(|(reader, _)| reader.state.read().epochs_changed);
             if let Err(error) = if has_new_epochs { changes.commit_synced() } else { changes.commit() } {
                 // Put these logs back on the dirty list, which was emptied above.
-                for reader in before {
+                for reader in uncommitted {
                     reader.clear_dirty();
                     reader.mark_dirty();
                 }
                 return Err(error);
             }
             let mut with_new_epochs = Vec::new();
-            for (reader, written) in described {
+            for (reader, written) in staged {
                 checkpoint::mark_committed(reader, written);
                 with_new_epochs.extend(reader.state.read().epochs_changed.then_some(reader));
             }
             // Continue after a failure: the other logs are no longer marked as dirty, so their files must be
             // written now.
-            done = done.and(self.write_epochs(with_new_epochs));
+            result = result.and(self.write_epochs(with_new_epochs));
         }
-        done.map(|()| report)
+        result.map(|()| report)
     }
 
     /// Writes `leader-epoch-checkpoint` for each log. The file is only synced for logs with remote records,

@@ -85,9 +85,9 @@ impl LogDir {
         topic_id: TopicId,
         config: Arc<LogConfig>,
     ) -> Result<Log, StorageError> {
-        let own = self.shared.path.join(partition.to_string());
-        if self.shared.is_open(partition) || own.exists() {
-            return Err(StorageError::Exists { path: own });
+        let current_dir = self.shared.path.join(partition.to_string());
+        if self.shared.is_open(partition) || current_dir.exists() {
+            return Err(StorageError::Exists { path: current_dir });
         }
         let future = names::future(partition, self.shared.unique(topic_id));
         let path = self.shared.path.join(&future);
@@ -156,8 +156,8 @@ impl LogDir {
     /// # Errors
     /// [`StorageError`] if the disk or the store fails.
     pub fn remove_log(&self, log: Log) -> Result<(), StorageError> {
-        let (to, read) = self.retire_log(&log, RetiredDirKind::Delete)?;
-        self.shared.deleter.delete(to, read);
+        let (to, open_files) = self.retire_log(&log, RetiredDirKind::Delete)?;
+        self.shared.deleter.delete(to, open_files);
         Ok(())
     }
 
@@ -196,9 +196,9 @@ impl LogDir {
     ///
     /// # Errors
     /// [`StorageError`] if the disk fails.
-    pub fn revert_replacement(&self, log: &Log, aside: &Path) -> Result<(), StorageError> {
+    pub fn revert_replacement(&self, log: &Log, renamed_dir: &Path) -> Result<(), StorageError> {
         let reader = log.reader();
-        fs::rename(aside, reader.path()).map_err(StorageError::io("rename", aside))?;
+        fs::rename(renamed_dir, reader.path()).map_err(StorageError::io("rename", renamed_dir))?;
         reader.set_removed(false);
         text::sync_path(&self.shared.path)
     }
@@ -208,11 +208,11 @@ impl LogDir {
     ///
     /// # Errors
     /// [`StorageError`] if the store fails.
-    pub fn remove_replaced(&self, log: Log, aside: PathBuf) -> Result<(), StorageError> {
+    pub fn remove_replaced(&self, log: Log, renamed_dir: PathBuf) -> Result<(), StorageError> {
         let reader = log.reader();
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
-        self.shared.deleter.delete(aside, reader.remove());
+        self.shared.deleter.delete(renamed_dir, reader.remove());
         self.shared.forget(&reader)
     }
 
@@ -241,9 +241,9 @@ impl LogDir {
             reader.set_removed(false);
             return Err(StorageError::io("rename", &from)(error));
         }
-        let read = reader.remove();
+        let open_files = reader.remove();
         self.shared.forget(&reader)?;
-        Ok((to, read))
+        Ok((to, open_files))
     }
 
     /// Deletes the store's entries of a missing log, so that it is not reported again after a restart. Does
@@ -310,8 +310,8 @@ mod tests {
 
         // A move to another log directory and back needs a sync, too.
         dir.checkpoint().expect("checkpoints");
-        let aside = dir.rename_for_replacement(&first).expect("renames");
-        dir.remove_replaced(first, aside).expect("removes");
+        let renamed_dir = dir.rename_for_replacement(&first).expect("renames");
+        dir.remove_replaced(first, renamed_dir).expect("removes");
         let (syncs, first) = create_future(0);
         assert_eq!(syncs, 1);
         dir.remove_log(first).expect("removes");

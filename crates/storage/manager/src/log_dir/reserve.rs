@@ -29,7 +29,7 @@ const FILE: &str = "reserve";
 /// Number of reserved inodes.
 const INODES: u64 = 8;
 /// The shutdown reserve is the size of the store's reserve divided by this number.
-const STOP_FRACTION: u64 = 16;
+const SHUTDOWN_RESERVE_DIVISOR: u64 = 16;
 
 impl LogDir {
     /// Returns the size of the reserve in bytes.
@@ -46,8 +46,8 @@ impl LogDir {
     /// [`StorageError`] if the disk fails.
     pub fn free_inodes(&self) -> Result<Option<u64>, StorageError> {
         let path = self.path();
-        let found = rustix::fs::statvfs(path).map_err(StorageError::os("read the free inodes of", path))?;
-        Ok((found.f_files > 0).then_some(found.f_favail))
+        let stats = rustix::fs::statvfs(path).map_err(StorageError::os("read the free inodes of", path))?;
+        Ok((stats.f_files > 0).then_some(stats.f_favail))
     }
 
     /// Allocates the reserve. Call it once the disk has enough free space. Reserves nothing if the file
@@ -98,8 +98,8 @@ impl LogDir {
     /// Reserves space for a clean shutdown, but only if the same amount remains free for startup. Otherwise
     /// startup continues without this reserve.
     pub(super) fn reserve_for_shutdown(&self) {
-        if let (Ok(size), Ok(file)) = (self.reserve_size(), empty_stop_reserve(self.path())) {
-            let size = size / STOP_FRACTION;
+        if let (Ok(size), Ok(file)) = (self.reserve_size(), empty_shutdown_reserve(self.path())) {
+            let size = size / SHUTDOWN_RESERVE_DIVISOR;
             let fits = rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, 2 * size).is_ok();
             drop(file.set_len(if fits { size } else { 0 }));
         }
@@ -110,7 +110,7 @@ impl LogDir {
     /// # Errors
     /// [`StorageError`] if the disk fails, or is still too full for the store.
     pub fn free_reserves_for_shutdown(&self) -> Result<(), StorageError> {
-        drop(empty_stop_reserve(self.path()));
+        drop(empty_shutdown_reserve(self.path()));
         self.free_reserve()?;
         // Reopen the store however little space is free, because shutdown cannot wait for more.
         self.shared.store.reopen_if_needed(0)
@@ -119,13 +119,13 @@ impl LogDir {
 
 /// Frees the reserved space and inodes of the log directory `dir`, before its store is opened.
 pub(crate) fn free(dir: &Path) -> Result<(), StorageError> {
-    drop(empty_stop_reserve(dir));
+    drop(empty_shutdown_reserve(dir));
     inode_paths(dir).chain([path(dir)]).try_for_each(|path| remove_if_there(&path))
 }
 
 /// Empties the shutdown reserve instead of removing its file, so that the next startup needs no new inode for
 /// it.
-fn empty_stop_reserve(dir: &Path) -> std::io::Result<fs::File> {
+fn empty_shutdown_reserve(dir: &Path) -> std::io::Result<fs::File> {
     fs::File::create(path(dir).with_extension("stop"))
 }
 

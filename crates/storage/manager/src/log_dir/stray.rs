@@ -39,8 +39,8 @@ pub struct OldLog {
 
 impl OldLog {
     fn read(path: PathBuf) -> Option<Self> {
-        let note = fs::read_to_string(path.join(RESYNC_FILE)).ok()?;
-        let [topic, partition, epoch, end] = note.split_whitespace().collect::<Vec<_>>()[..] else {
+        let contents = fs::read_to_string(path.join(RESYNC_FILE)).ok()?;
+        let [topic, partition, epoch, end] = contents.split_whitespace().collect::<Vec<_>>()[..] else {
             return None;
         };
         let id =
@@ -111,9 +111,9 @@ impl Log {
         let files = list_segments(&self.reader.path())?;
         let ends = files.iter().skip(1).map(|next| next.base).chain([Offset::MAX]);
         let stray = self.create_stray()?;
-        let mut wanted =
+        let mut overlapping =
             files.iter().zip(ends).filter(|(file, end)| file.base < offsets.end && offsets.start < *end);
-        wanted
+        overlapping
             .try_for_each(|(file, _)| {
                 keep(&file.path, &stray.join(names::segment(file.base)), file.base > offsets.start)
             })
@@ -137,8 +137,9 @@ impl Log {
             check_free_space(&shared.path, size)?;
             let path = stray.insert(self.keep_segments(Offset::MIN..Offset::MAX)?);
             let EpochEnd { epoch, end_offset } = self.reader.state.read().end_of_files();
-            let note = format!("{} {} {epoch} {end_offset}\n", self.topic_id(), self.partition().partition);
-            text::replace(&path.join(RESYNC_FILE), note.as_bytes(), true)?;
+            let contents =
+                format!("{} {} {epoch} {end_offset}\n", self.topic_id(), self.partition().partition);
+            text::replace(&path.join(RESYNC_FILE), contents.as_bytes(), true)?;
         }
         // Remove the files before the loss is stored, because `LogLoss::End` claims that the log is a prefix
         // of the partition, which is not true of these files.
@@ -151,7 +152,7 @@ impl Log {
             Some(earlier) => LogLoss::Salvaged { former_start: earlier.former_start(), gap: Offset::MAX },
         }))?;
         if self.reader.state.write().closed.take().is_some() {
-            shared.high_watermarks_file.lowered(self.partition());
+            shared.high_watermarks_file.record_lowered(self.partition());
             shared.write_cleaned_if(|file| file.names.contains(self.partition()))?;
         }
         Ok(stray)

@@ -65,12 +65,12 @@ pub(crate) struct ExaminedLog {
     /// True if the valid checkpoint no longer describes the log.
     pub(crate) is_stale: bool,
     pub(crate) has_kafka_files: bool,
-    pub(crate) judgement: RecoveryPlan,
+    pub(crate) plan: RecoveryPlan,
     /// See [`Rebuild::mismatched_segment`].
     pub(crate) mismatched_segment: Option<Offset>,
     /// The end offset of the older segments that an operator has restored; 0 if there are none.
     pub(crate) restored_end: Offset,
-    pub(crate) findings: ProducerScanResult,
+    pub(crate) producer_scan: ProducerScanResult,
     pub(crate) cleanup: Cleanup,
     /// The entry that must replace the log start in the store.
     pub(crate) new_start: Option<LogStart>,
@@ -80,18 +80,18 @@ pub(crate) struct ExaminedLog {
 impl ExaminedLog {
     /// Returns the loss that this recovery has found in a log that ends at `log_end`.
     pub(crate) fn loss(&self, log_end: Offset) -> Option<LogLoss> {
-        let found = self.judgement.loss;
-        let foreign = self.mismatched_segment.map(|_| LogLoss::Closed { end: log_end, missing: 0 });
-        found.filter(|loss| loss.is_closed()).or(foreign).or(found)
+        let planned = self.plan.loss;
+        let mismatch = self.mismatched_segment.map(|_| LogLoss::Closed { end: log_end, missing: 0 });
+        planned.filter(|loss| loss.is_closed()).or(mismatch).or(planned)
     }
 
     /// Describes that loss.
     pub(crate) fn problem(&self) -> String {
-        match (self.mismatched_segment, self.judgement.missing().next()) {
+        match (self.mismatched_segment, self.plan.missing().next()) {
             (Some(base), None) => {
                 format!("{} is not the file that this broker has written", names::segment(base))
             }
-            _ => format!("the offsets {} are missing", format_ranges(self.judgement.missing())),
+            _ => format!("the offsets {} are missing", format_ranges(self.plan.missing())),
         }
     }
 }
@@ -106,12 +106,12 @@ pub(crate) fn format_ranges<'a>(offsets: impl IntoIterator<Item = &'a Range<Offs
 /// that call.
 pub(crate) fn examine(
     shared: &SharedDir,
-    place: &LogLocation,
+    location: &LogLocation,
     mut topic_id: TopicId,
     config: &LogConfig,
 ) -> Result<(LogState, ExaminedLog), StorageError> {
-    let partition = &place.partition;
-    let dir = place.path(shared);
+    let partition = &location.partition;
+    let dir = location.path(shared);
     let mut listing = partition_files::list(&dir)?;
     let stored = stored_checkpoint(shared, partition)?;
     let parsed = stored.as_deref().and_then(Checkpoint::from_bytes);
@@ -121,14 +121,14 @@ pub(crate) fn examine(
     }
     // A log that has lost its topic id cannot use the checkpoint, but it must still contain the records that
     // the checkpoint lists as synced.
-    let nameless = if topic_id.is_zero() { parsed.clone() } else { None };
+    let checkpoint_without_id = if topic_id.is_zero() { parsed.clone() } else { None };
     let mut checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
-    let entry = LogStart::read(&shared.store, partition, topic_id)?;
+    let start_entry = LogStart::read(&shared.store, partition, topic_id)?;
     let mut cleanup = Cleanup::default();
     let mut restored_end = 0;
     if let Some(known) = &mut checkpoint {
         let first = known.segments[0].base;
-        let deleted = entry.as_ref().map(|entry| entry.offset);
+        let deleted = start_entry.as_ref().map(|start_entry| start_entry.offset);
         restored_segments::adopt_or_discard(
             (partition, &dir, shared.last_shutdown),
             deleted,
@@ -138,40 +138,46 @@ pub(crate) fn examine(
         )?;
         restored_end = if known.segments[0].base < first { first } else { 0 };
     }
-    let start = stored_log_start(shared, partition, entry.as_ref(), checkpoint.as_ref());
+    let start = stored_log_start(shared, partition, start_entry.as_ref(), checkpoint.as_ref());
     let expected = match &checkpoint {
-        Some(checkpoint) => expected_by(checkpoint, partition, &listing, start),
-        None => expected_by_kafka_checkpoints(shared, partition, &dir, &listing, start, nameless.as_ref())?,
+        Some(checkpoint) => expected_by_checkpoint(checkpoint, partition, &listing, start),
+        None => expected_by_kafka_checkpoints(
+            shared,
+            partition,
+            &dir,
+            &listing,
+            start,
+            checkpoint_without_id.as_ref(),
+        )?,
     };
     let mut rebuild = Rebuild::new(shared, partition, &dir, config, checkpoint.as_ref());
-    let judgement = rebuild.run(&mut listing, &expected, &mut cleanup)?;
+    let plan = rebuild.run(&mut listing, &expected, &mut cleanup)?;
     let Rebuild { report, mismatched_segment, .. } = rebuild;
-    let findings = std::mem::take(&mut rebuild.findings);
-    let last_of = std::mem::take(&mut rebuild.last_batch_of_epoch);
-    let is_stale =
-        rebuild.stale || judgement.loss.is_some() || mismatched_segment.is_some() || restored_end > 0;
+    let producer_scan = std::mem::take(&mut rebuild.producer_scan);
+    let last_batch_of_epoch = std::mem::take(&mut rebuild.last_batch_of_epoch);
+    let is_stale = rebuild.stale || plan.loss.is_some() || mismatched_segment.is_some() || restored_end > 0;
     let mut state = rebuild.into_state(&listing);
     let is_stale = checkpoint.as_ref().is_some_and(|known| is_stale || state.log_end < known.log_end);
     restore_log_start(shared, start, &mut state, &mut cleanup);
     let epochs_file = listing.has_epochs.then(|| dir.join(names::EPOCHS));
-    restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_of, &mut state)?;
+    restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_batch_of_epoch, &mut state)?;
     state.epochs_changed |= restored_end > 0;
     state.snapshots = ProducerSnapshots::default();
-    let found = ExaminedLog {
-        new_start: restore_remote(shared, place, entry, checkpoint.is_some(), &mut state)?,
+    let examined = ExaminedLog {
+        new_start: restore_remote(shared, location, start_entry, checkpoint.is_some(), &mut state)?,
         has_invalid_checkpoint: stored.is_some() && checkpoint.is_none(),
         has_kafka_files: listing.has_kafka_files,
         topic_id,
         checkpoint,
         is_stale,
-        judgement,
+        plan,
         mismatched_segment,
         restored_end,
-        findings,
+        producer_scan,
         cleanup,
         report,
     };
-    Ok((state, found))
+    Ok((state, examined))
 }
 
 /// Repairs `partition.metadata` if its content `text` is a truncated or slightly corrupt version of the file
@@ -203,7 +209,7 @@ pub(crate) fn stored_checkpoint(
     shared: &SharedDir,
     partition: &TopicPartition,
 ) -> Result<Option<Vec<u8>>, StorageError> {
-    if shared.last_shutdown.ours() {
+    if shared.last_shutdown.was_ottla() {
         shared.store.get(Family::Index, &names::checkpoint_key(partition))
     } else {
         Ok(None)
@@ -218,7 +224,7 @@ fn is_valid(checkpoint: &Checkpoint, topic_id: TopicId, listing: &Listing) -> bo
 }
 
 /// Returns the records that the files must have according to a checkpoint. `start` is the stored log start.
-fn expected_by(
+fn expected_by_checkpoint(
     checkpoint: &Checkpoint,
     partition: &TopicPartition,
     listing: &Listing,
@@ -233,17 +239,18 @@ fn expected_by(
 }
 
 /// Returns the records that a log without a valid checkpoint must have, according to Kafka's checkpoint
-/// files. `nameless` is the checkpoint of a log that has lost its topic id.
+/// files. `checkpoint_without_id` is the checkpoint of a log that has lost its topic id.
 fn expected_by_kafka_checkpoints(
     shared: &SharedDir,
     partition: &TopicPartition,
     dir: &Path,
     listing: &Listing,
     start: Offset,
-    nameless: Option<&Checkpoint>,
+    checkpoint_without_id: Option<&Checkpoint>,
 ) -> Result<ExpectedLog, StorageError> {
-    let texts = &shared.kafka_checkpoints;
-    let [flushed, cleaned] = [&texts.recovery_points, &texts.cleaned].map(|of| of.get(partition).copied());
+    let kafka_files = &shared.kafka_checkpoints;
+    let [flushed, cleaned] =
+        [&kafka_files.recovery_points, &kafka_files.cleaned].map(|of| of.get(partition).copied());
     // A log that an earlier startup could not open has not been checkpointed since, so it is treated as after
     // a crash of Kafka.
     let last_run = if shared.losses.contains_key(partition) {
@@ -253,19 +260,19 @@ fn expected_by_kafka_checkpoints(
     };
     // If Ottla used the directory last, the recovery point in Kafka's file may describe an earlier log with
     // the same name.
-    let by_others = if last_run.ours() { None } else { flushed };
-    let synced = nameless.map(|known| known.recovery_point).or(by_others);
+    let synced_by_kafka = if last_run.was_ottla() { None } else { flushed };
+    let synced = checkpoint_without_id.map(|known| known.recovery_point).or(synced_by_kafka);
     let first = listing.segments.first().map_or(0, |&(base, _)| base);
-    // `first` is where the log must begin. Gaps up to the offset `normal`, such as those left by compaction,
-    // do not count as lost records.
-    let (first, normal) = match (listing.newest_kafka_index, last_run) {
+    // `first` is where the log must begin. Gaps up to the offset `normal_gaps_end`, such as those left by
+    // compaction, do not count as lost records.
+    let (first, normal_gaps_end) = match (listing.newest_kafka_index, last_run) {
         _ if &*partition.topic == METADATA_TOPIC => (first, Some(Offset::MAX)),
         // Any gap may be normal, because Kafka's followers also copy the gaps of their leaders.
         (Some(_), LastShutdown::Clean | LastShutdown::KafkaClean) => (first, Some(Offset::MAX)),
         (Some(_), LastShutdown::Unclean | LastShutdown::KafkaUncleanOrUnknown) => {
             (first, flushed.max(cleaned))
         }
-        (None, _) => match nameless {
+        (None, _) => match checkpoint_without_id {
             Some(known) => (known.next_needed(0).max(known.log_start), cleaned),
             None => (start_of_epochs(dir, listing)?.unwrap_or(first), cleaned),
         },
@@ -276,9 +283,9 @@ fn expected_by_kafka_checkpoints(
     // `leader-epoch-checkpoint` shows the latter, because the first checkpoint is synced before that file is
     // created.
     let is_young = last_run == LastShutdown::Unclean && !listing.has_epochs && !listing.has_kafka_files;
-    let gaps = match normal {
-        None if is_young || nameless.is_some() => GapPolicy::Known,
-        _ => GapPolicy::NormalUpTo(normal.unwrap_or(0)),
+    let gaps = match normal_gaps_end {
+        None if is_young || checkpoint_without_id.is_some() => GapPolicy::Known,
+        _ => GapPolicy::NormalUpTo(normal_gaps_end.unwrap_or(0)),
     };
     Ok(ExpectedLog { start: start.max(first), synced: synced.unwrap_or(0), gaps })
 }
@@ -307,7 +314,7 @@ fn stored_log_start(
     checkpoint: Option<&Checkpoint>,
 ) -> Offset {
     let stored = entry.map(|entry| entry.offset).or(checkpoint.map(|checkpoint| checkpoint.log_start));
-    let stored = if shared.last_shutdown.ours() { stored } else { None };
+    let stored = if shared.last_shutdown.was_ottla() { stored } else { None };
     stored.or_else(|| shared.kafka_checkpoints.log_starts.get(partition).copied()).unwrap_or(0)
 }
 
@@ -315,32 +322,32 @@ fn stored_log_start(
 /// Returns the log start entry that must replace the one in the store, if any.
 fn restore_remote(
     shared: &SharedDir,
-    place: &LogLocation,
+    location: &LogLocation,
     entry: Option<LogStart>,
     has_checkpoint: bool,
     state: &mut LogState,
 ) -> Result<Option<LogStart>, StorageError> {
     let offset = state.log_start;
     let is_same = entry.as_ref().is_some_and(|entry| entry.offset == offset);
-    if has_checkpoint || is_same && shared.last_shutdown.ours() {
+    if has_checkpoint || is_same && shared.last_shutdown.was_ottla() {
         entry.unwrap_or_default().apply_remote(state);
         return Ok(None);
     }
     // Kafka may have moved the local and the remote start in either direction since we stored them.
     let remote_before = entry.as_ref().and_then(|entry| entry.remote.as_ref());
-    let ours = if shared.last_shutdown.ours() { entry.as_ref() } else { None };
+    let ours = if shared.last_shutdown.was_ottla() { entry.as_ref() } else { None };
     let start = ours.map(|entry| remote_before.map_or(entry.offset, RemoteStart::start));
-    let start = start.or_else(|| shared.kafka_checkpoints.log_starts.get(&place.partition).copied());
+    let start = start.or_else(|| shared.kafka_checkpoints.log_starts.get(&location.partition).copied());
     let mut new = LogStart {
         offset,
-        remote: RemoteStart::from_kafka_checkpoints(&place.partition, start, state),
+        remote: RemoteStart::from_kafka_checkpoints(&location.partition, start, state),
         ..Default::default()
     };
     new.apply_remote(state);
     if new.remote.is_some() {
-        new.producers = read_kafka_snapshot(&place.path(shared), offset)?;
+        new.producers = read_kafka_snapshot(&location.path(shared), offset)?;
     }
-    let is_outdated = entry.is_some() && !is_same && !shared.last_shutdown.ours();
+    let is_outdated = entry.is_some() && !is_same && !shared.last_shutdown.was_ottla();
     Ok((is_outdated || new.remote.is_some() || remote_before.is_some()).then_some(new))
 }
 
@@ -356,18 +363,18 @@ fn restore_log_start(shared: &SharedDir, stored: Offset, state: &mut LogState, c
     }
 }
 
-/// Restores the epochs from the checkpoint or Kafka's `file`, and from the verified batches. `last_of` has
-/// the base offset of the last verified batch of each epoch.
+/// Restores the epochs from the checkpoint or Kafka's `file`, and from the verified batches.
+/// `last_batch_of_epoch` has the base offset of the last verified batch of each epoch.
 fn restore_epochs(
     shared: &SharedDir,
     file: Option<&Path>,
     checkpoint: Option<&Checkpoint>,
-    last_of: &[(LeaderEpoch, Offset)],
+    last_batch_of_epoch: &[(LeaderEpoch, Offset)],
     state: &mut LogState,
 ) -> Result<(), StorageError> {
-    let found = std::mem::take(&mut state.epochs);
-    let as_it_was = checkpoint.is_none_or(|known| state.log_end >= known.log_end);
-    let clean = shared.last_shutdown == LastShutdown::Clean && as_it_was;
+    let scanned_epochs = std::mem::take(&mut state.epochs);
+    let is_not_shortened = checkpoint.is_none_or(|known| state.log_end >= known.log_end);
+    let clean = shared.last_shutdown == LastShutdown::Clean && is_not_shortened;
     let known = match checkpoint {
         Some(checkpoint) => checkpoint.epochs.clone(),
         None => {
@@ -380,8 +387,8 @@ fn restore_epochs(
         // Later epochs come from the verified batches, which may differ from the checkpoint.
         epochs::truncate_from_end(&mut state.epochs, checkpoint.recovery_point);
     }
-    epochs::remove_contradicted(&mut state.epochs, last_of);
-    for (epoch, start) in found {
+    epochs::remove_contradicted(&mut state.epochs, last_batch_of_epoch);
+    for (epoch, start) in scanned_epochs {
         if state.epochs.last().is_none_or(|&(last, _)| epoch > last) {
             epochs::assign(&mut state.epochs, epoch, start);
         }

@@ -16,10 +16,10 @@ use crate::{
 };
 
 /// Position of the magic byte in a header. The fields before it are offset, length and leader epoch.
-const FORMAT_AT: usize = 16;
+const MAGIC_POSITION: usize = 16;
 
 /// Number of bytes per read in the search for a batch's length.
-const PIECE: usize = 4096;
+const SEARCH_READ_BYTES: usize = 4096;
 
 /// Greatest batch length in bytes that the search can find.
 const MAX_LENGTH: i32 = 16 << 20;
@@ -50,7 +50,7 @@ pub(crate) fn write(path: &Path, position: u64, header: &BatchHeader) -> Result<
 pub(crate) fn restore(
     scanner: &mut Scanner<'_>,
     position: u64,
-    before: PrecedingBatch,
+    preceding: PrecedingBatch,
 ) -> io::Result<Option<BatchHeader>> {
     let Some(&stored) = scanner.bytes(position, BatchHeader::LEN)?.first_chunk() else { return Ok(None) };
     if stored == [0; BatchHeader::LEN] || scanner.may_be_unwritten(position, BatchHeader::CRC_FROM as u64)? {
@@ -58,12 +58,12 @@ pub(crate) fn restore(
     }
     // Make the header parsable: set the magic byte, and if that is not enough, the length (bytes 8 to 11).
     let mut lenient = stored;
-    lenient[FORMAT_AT] = 2;
+    lenient[MAGIC_POSITION] = 2;
     if BatchHeader::parse(&lenient).is_err() {
         lenient[8..12].copy_from_slice(&BatchHeader::MIN_LENGTH.to_be_bytes());
     }
     let Ok(mut header) = BatchHeader::parse(&lenient) else { return Ok(None) };
-    let Some(next_offset) = before.end.checked_add(i64::from(header.last_offset_delta) + 1) else {
+    let Some(next_offset) = preceding.end.checked_add(i64::from(header.last_offset_delta) + 1) else {
         return Ok(None);
     };
     if header.last_offset_delta < 0 {
@@ -90,10 +90,10 @@ pub(crate) fn restore(
             _ => (true, true),
         };
         if next.base_offset == next_offset && agrees_on_offset {
-            header.base_offset = before.end;
+            header.base_offset = preceding.end;
         }
         // Old versions of Kafka wrote batches without a leader epoch, so -1 is left unchanged.
-        if before.epoch == Some(next.partition_leader_epoch)
+        if preceding.epoch == Some(next.partition_leader_epoch)
             && agrees_on_epoch
             && header.partition_leader_epoch != -1
         {
@@ -113,14 +113,21 @@ fn true_length(
 ) -> io::Result<Option<i32>> {
     let mut at = position + BatchHeader::CRC_FROM as u64;
     let mut crc = 0;
-    let wanted = next_offset.to_be_bytes();
+    let next_offset_bytes = next_offset.to_be_bytes();
     loop {
-        let piece = scanner.bytes(at, PIECE)?;
-        let found =
-            piece.windows(wanted.len()).skip(1).position(|bytes| bytes == wanted).map(|place| place + 1);
-        let step = found.unwrap_or(if piece.len() < PIECE { piece.len() } else { PIECE - wanted.len() });
+        let chunk = scanner.bytes(at, SEARCH_READ_BYTES)?;
+        let candidate = chunk
+            .windows(next_offset_bytes.len())
+            .skip(1)
+            .position(|bytes| bytes == next_offset_bytes)
+            .map(|index| index + 1);
+        let step = candidate.unwrap_or(if chunk.len() < SEARCH_READ_BYTES {
+            chunk.len()
+        } else {
+            SEARCH_READ_BYTES - next_offset_bytes.len()
+        });
         at += step as u64;
-        crc = crc32c::crc32c_append(crc, &piece[..step]);
+        crc = crc32c::crc32c_append(crc, &chunk[..step]);
         let length = i32::try_from(at - position - BatchHeader::LOG_OVERHEAD as u64);
         // Give up at the end of the file, where `step` is 0, or beyond the maximum length.
         let (1.., Ok(batch_length @ ..=MAX_LENGTH)) = (step, length) else { return Ok(None) };

@@ -44,48 +44,50 @@ const LOGS_PER_THREAD: usize = 4;
 /// Opens all logs on `threads` threads. With 0, the number of threads is derived from the number of logs.
 pub(crate) fn load_all(
     shared: &Arc<SharedDir>,
-    places: &[LogLocation],
+    locations: &[LogLocation],
     loader: &dyn Loader,
     threads: usize,
 ) -> Result<LoadReport, StorageError> {
     let threads = match threads {
         0 => {
             let processors = thread::available_parallelism().map_or(1, NonZero::get);
-            (places.len() / LOGS_PER_THREAD).max(processors).min(shared.files.max_threads().max(2))
+            (locations.len() / LOGS_PER_THREAD).max(processors).min(shared.files.max_threads().max(2))
         }
         n => n,
     };
     let has_failed = AtomicBool::new(false);
-    let load = |place| {
+    let load = |location| {
         if has_failed.load(Ordering::Relaxed) {
             return Ok(LoadReport::default());
         }
-        load_found(shared, place, loader).inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
+        load_directory(shared, location, loader).inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
     };
     let mut report = LoadReport::default();
-    for one in in_parallel(places.iter().collect(), threads, load) {
-        report.add(one?);
+    for log_report in in_parallel(locations.iter().collect(), threads, load) {
+        report.add(log_report?);
     }
     Ok(report)
 }
 
 /// Opens the log of one directory. If that fails, the loader decides whether loading continues.
-fn load_found(
+fn load_directory(
     shared: &Arc<SharedDir>,
-    place: &LogLocation,
+    location: &LogLocation,
     loader: &dyn Loader,
 ) -> Result<LoadReport, StorageError> {
-    let LogLocation { partition, future } = place;
-    let loaded = read_topic_id(shared, place).and_then(|id| match id {
+    let LogLocation { partition, future } = location;
+    let loaded = read_topic_id(shared, location).and_then(|id| match id {
         Some(id) => {
-            let one = match future {
+            let partition_loader = match future {
                 Some(_) => loader.begin_future(partition, id),
                 None => Some(loader.begin(partition, id)),
             };
-            one.map_or(Ok(LoadReport::default()), |one| load_one(shared, place, one, id))
+            partition_loader.map_or(Ok(LoadReport::default()), |partition_loader| {
+                load_one(shared, location, partition_loader, id)
+            })
         }
         None => {
-            let dir = place.path(shared);
+            let dir = location.path(shared);
             tracing::warn!(path = %dir.display(), "removing an empty log whose creation was interrupted");
             partition_files::clear(&dir)?;
             // A directory that contains other files is kept, and later startups skip it too.
@@ -98,7 +100,7 @@ fn load_found(
             // Keep the checkpoint after an overlap, because only the checkpoint can tell a restored file from
             // the remains of a truncation, at which the log would end.
             let needs_checkpoint =
-                matches!(error, StorageError::Overlap { .. }) && shared.last_shutdown.ours();
+                matches!(error, StorageError::Overlap { .. }) && shared.last_shutdown.was_ottla();
             loader.failed(partition, error)?;
             if needs_checkpoint {
                 return Ok(LoadReport::default());
@@ -107,7 +109,7 @@ fn load_found(
             tracing::warn!("The future log of {partition} is corrupt and is renamed to -stray: {error}");
             let stray =
                 names::retired_dir(partition, shared.unique(TopicId::ZERO), names::RetiredDirKind::Stray);
-            let from = place.path(shared);
+            let from = location.path(shared);
             fs::rename(&from, shared.path.join(stray)).map_err(StorageError::io("rename", &from))?;
         } else {
             return Err(error);
@@ -123,16 +125,16 @@ fn load_found(
 /// means that the process died while it created the log.
 pub(crate) fn read_topic_id(
     shared: &SharedDir,
-    place: &LogLocation,
+    location: &LogLocation,
 ) -> Result<Option<TopicId>, StorageError> {
-    let partition = &place.partition;
-    let dir = place.path(shared);
+    let partition = &location.partition;
+    let dir = location.path(shared);
     let path = dir.join(names::PARTITION_METADATA);
     let text = text::read_optional(&path)?.unwrap_or_default();
     let written = text::parse_partition_metadata(&text).filter(|id| *id != TopicId::ZERO);
     if written.is_none_or(|id| text.trim_end() != text::partition_metadata_text(id)) {
-        let known = stored_checkpoint(shared, partition)?.as_deref().and_then(Checkpoint::from_bytes);
-        if let Some(id) = repair_topic_id(&dir, &text, known.as_ref())? {
+        let checkpoint = stored_checkpoint(shared, partition)?.as_deref().and_then(Checkpoint::from_bytes);
+        if let Some(id) = repair_topic_id(&dir, &text, checkpoint.as_ref())? {
             return Ok(Some(id));
         }
     }
@@ -156,50 +158,56 @@ pub(crate) fn read_topic_id(
 /// Opens one log and passes it to `loader`.
 pub(crate) fn load_one(
     shared: &Arc<SharedDir>,
-    place: &LogLocation,
+    location: &LogLocation,
     loader: Box<dyn PartitionLoader>,
     topic_id: TopicId,
 ) -> Result<LoadReport, StorageError> {
     let config = loader.config();
-    let partition = &place.partition;
-    let (mut state, found) = examine(shared, place, topic_id, &config)?;
-    let stored = shared.stored_loss(partition, found.topic_id);
+    let partition = &location.partition;
+    let (mut state, examined) = examine(shared, location, topic_id, &config)?;
+    let stored_loss = shared.stored_loss(partition, examined.topic_id);
     // The metadata log is never closed, because Raft repairs it.
-    let new = if &*partition.topic == METADATA_TOPIC { None } else { found.loss(state.log_end) };
-    let loss = LogLoss::merge(stored, new, state.log_start);
+    let new_loss = if &*partition.topic == METADATA_TOPIC { None } else { examined.loss(state.log_end) };
+    let loss = LogLoss::merge(stored_loss, new_loss, state.log_start);
     if let Some(loss) = loss {
-        let problem =
-            if new.is_some() { found.problem() } else { "an earlier startup found them missing".to_owned() };
-        report_loss(shared, place, loss, &problem);
+        let problem = if new_loss.is_some() {
+            examined.problem()
+        } else {
+            "an earlier startup found them missing".to_owned()
+        };
+        report_loss(shared, location, loss, &problem);
         if loss.is_closed() {
             let closed =
                 Some(Box::new(ClosedLogInfo { end: state.end_of_files(), size: state.size(), problem }));
             state = LogState { closed, ..LogState::empty(0, shared.clock.wall().0) };
         }
     }
-    let mut log = Log::new(shared, partition, found.topic_id, state, place.future.clone(), config);
+    let mut log = Log::new(shared, partition, examined.topic_id, state, location.future.clone(), config);
     // The next startup must reach the same decision about a closed log. If there is no checkpoint, it needs
     // the stored loss for that.
-    let is_stored =
-        if log.is_closed() { stored.is_some() || found.checkpoint.is_some() } else { loss == stored };
+    let is_stored = if log.is_closed() {
+        stored_loss.is_some() || examined.checkpoint.is_some()
+    } else {
+        loss == stored_loss
+    };
     if !is_stored {
         // The next checkpoint would hide a new loss, so the log must not be opened unless this entry is
         // stored.
-        let is_needed = new.is_some() && !log.is_closed();
-        let result = shared.store_loss(partition, found.topic_id, loss);
+        let is_needed = new_loss.is_some() && !log.is_closed();
+        let result = shared.store_loss(partition, examined.topic_id, loss);
         result.or_else(|error| if is_needed { Err(error) } else { error.unless_temporary() })?;
     }
     log.loss = loss.map(Box::new);
     if log.is_closed() {
         loader.done(log);
-        return Ok(LoadReport { logs: 1, truncated_bytes: 0, ..found.report });
+        return Ok(LoadReport { logs: 1, truncated_bytes: 0, ..examined.report });
     }
-    found.cleanup.apply(&log)?;
-    finish(log, &found, loader)?;
-    Ok(LoadReport { logs: 1, ..found.report })
+    examined.cleanup.apply(&log)?;
+    finish(log, &examined, loader)?;
+    Ok(LoadReport { logs: 1, ..examined.report })
 }
 
-fn report_loss(shared: &SharedDir, place: &LogLocation, loss: LogLoss, problem: &str) {
+fn report_loss(shared: &SharedDir, location: &LogLocation, loss: LogLoss, problem: &str) {
     let consequence = match loss {
         LogLoss::Start { .. } => {
             "The log now starts at a later offset. If the leader has the missing records, this replica \
@@ -212,47 +220,51 @@ fn report_loss(shared: &SharedDir, place: &LogLocation, loss: LogLoss, problem: 
              `ottla storage salvage`"
         }
     };
-    let path = place.path(shared);
-    tracing::error!("{} has lost records: {problem} in {}. {consequence}", place.partition, path.display());
+    let path = location.path(shared);
+    tracing::error!(
+        "{} has lost records: {problem} in {}. {consequence}",
+        location.partition,
+        path.display()
+    );
 }
 
 /// Restores the producer state of a log whose files need no more changes, and passes the log to `loader`.
 pub(crate) fn finish(
     log: Log,
-    found: &ExaminedLog,
+    examined: &ExaminedLog,
     mut loader: Box<dyn PartitionLoader>,
 ) -> Result<(), StorageError> {
     let reader = log.reader();
     let shared = &reader.shared;
-    let checkpoint = found.checkpoint.as_ref();
-    if found.has_invalid_checkpoint {
+    let checkpoint = examined.checkpoint.as_ref();
+    if examined.has_invalid_checkpoint {
         // The checkpoint no longer matches the files. Delete it, because recovery after a crash would
         // otherwise use it.
         shared.forget_checkpoint(log.partition())?;
     }
-    if found.has_kafka_files && (checkpoint.is_none() || found.report.truncated_bytes > 0) {
+    if examined.has_kafka_files && (checkpoint.is_none() || examined.report.truncated_bytes > 0) {
         partition_files::remove_all(partition_files::stale_kafka_files(
             &reader.path(),
             None,
             log.log_end(),
         )?)?;
     }
-    if let Some(entry) = &found.new_start {
+    if let Some(entry) = &examined.new_start {
         entry.write(&reader)?;
         shared.sync_store()?;
     }
-    if found.restored_end > 0 {
-        preserve_restored_segments(&log, found.restored_end).or_else(StorageError::unless_temporary)?;
+    if examined.restored_end > 0 {
+        preserve_restored_segments(&log, examined.restored_end).or_else(StorageError::unless_temporary)?;
     }
-    producers::restore(&log, checkpoint, &found.findings, &mut *loader)?;
+    producers::restore(&log, checkpoint, &examined.producer_scan, &mut *loader)?;
     let was_closed = reader.state.write().closed.take().is_some();
     if was_closed {
         // `replication-offset-checkpoint` still has the high watermark from before the loss, which must not
         // apply to new batches.
-        shared.high_watermarks_file.lowered(log.partition());
+        shared.high_watermarks_file.record_lowered(log.partition());
         shared.correct_high_watermark(log.partition())?;
     }
-    if found.is_stale || was_closed {
+    if examined.is_stale || was_closed {
         // Replace the stale checkpoint now instead of at the next regular one, because a restart in between
         // could mistake new batches at the same offsets for the lost ones.
         let _one_at_a_time = shared.checkpointing.lock();
@@ -260,10 +272,10 @@ pub(crate) fn finish(
         // The arguments: do not write the log start, and sync only if the log has lost synced records.
         checkpoint::write_one(&reader, false, is_shorter || was_closed)?;
     }
-    if found.report.recovered > 0 || checkpoint.is_none() || found.is_stale {
+    if examined.report.recovered > 0 || checkpoint.is_none() || examined.is_stale {
         reader.mark_dirty();
     }
-    if found.report.recovered == 0 {
+    if examined.report.recovered == 0 {
         prefetch_last_page(&log);
     }
     loader.done(log);

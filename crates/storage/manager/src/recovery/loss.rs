@@ -51,8 +51,8 @@ fn decode(value: &[u8]) -> Option<(TopicId, LogLoss)> {
 impl SharedDir {
     /// Returns the loss that an earlier run has stored for this log.
     pub(crate) fn stored_loss(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<LogLoss> {
-        let is_meant = |id: TopicId| id == topic_id || id.is_zero() || topic_id.is_zero();
-        self.losses.get(partition).filter(|(id, _)| is_meant(*id)).map(|(_, loss)| *loss)
+        let is_same_topic = |id: TopicId| id == topic_id || id.is_zero() || topic_id.is_zero();
+        self.losses.get(partition).filter(|(id, _)| is_same_topic(*id)).map(|(_, loss)| *loss)
     }
 
     /// Stores a loss and syncs it, because after a restart an incomplete log must not be mistaken for a

@@ -38,10 +38,10 @@ pub(crate) struct ProducerScanResult {
 pub(crate) fn restore(
     log: &Log,
     known: Option<&Checkpoint>,
-    findings: &ProducerScanResult,
+    producer_scan: &ProducerScanResult,
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), StorageError> {
-    let ProducerScanResult { replay_end, has_corruption } = *findings;
+    let ProducerScanResult { replay_end, has_corruption } = *producer_scan;
     let reader = &log.reader();
     let log_start = reader.log_start();
     let log_end = reader.log_end();
@@ -58,19 +58,19 @@ pub(crate) fn restore(
     }
     let restored = snapshots.latest.as_ref().filter(|(offset, bytes)| loader.restore(*offset, bytes));
     let from = restored.map_or(log_start, |(offset, _)| *offset);
-    let whole = restored.is_none();
+    let replays_whole_log = restored.is_none();
     let visit: &mut Visit<'_> = &mut |header, control| loader.batch(header, control);
-    let seen = match known.is_some() || has_corruption {
+    let has_producer_batch = match known.is_some() || has_corruption {
         true => replay_verified(reader, from..replay_end, visit)?,
         // Verification would find nothing, because the index was just built from these same headers.
         false => replay(reader, from..replay_end, visit)?,
     };
-    if whole {
-        snapshots.latest = (!seen).then(|| (log_end, Bytes::new()));
+    if replays_whole_log {
+        snapshots.latest = (!has_producer_batch).then(|| (log_end, Bytes::new()));
         snapshots.synced = None;
         snapshots.version = 1;
     }
-    snapshots.covers_log_end = !seen;
+    snapshots.covers_log_end = !has_producer_batch;
     reader.state.write().snapshots = snapshots;
     Ok(())
 }
@@ -89,9 +89,9 @@ pub(crate) fn valid_snapshots(
         let Some(bytes) = checkpoint::read_snapshot(&reader.shared.store, reader.partition(), slot)? else {
             continue;
         };
-        let quiet = slot == LATEST && checkpoint.covers_log_end;
+        let covers_log_end = slot == LATEST && checkpoint.covers_log_end;
         let offset = match offset <= valid_to {
-            true if quiet => offset.max(checkpoint.log_end.min(valid_to)),
+            true if covers_log_end => offset.max(checkpoint.log_end.min(valid_to)),
             true => offset,
             // An empty snapshot means that no producer with an id has written, so it is also valid for every
             // earlier offset.
@@ -115,18 +115,18 @@ pub(crate) fn replay_verified(
     offsets: Range<Offset>,
     visit: &mut Visit<'_>,
 ) -> Result<bool, StorageError> {
-    let mut seen = false;
+    let mut has_producer_batch = false;
     for view in reader.views().iter().filter(|view| overlaps(view, &offsets)) {
         let start = reader.start_for(view, offsets.start)?.map_or(0, |(position, _)| position);
         reader.walk(view, (start, SKIP_ALL), |scanner, at, header| {
             if header.base_offset < offsets.end && header.next_offset() > offsets.start {
-                seen |= pass(reader, scanner, view, at, header, visit)?;
+                has_producer_batch |= visit_batch(reader, scanner, view, at, header, visit)?;
             }
             Ok((header.next_offset() >= offsets.end).then_some(()))
         })?;
     }
     // The corrupt batches may have come from producers with ids.
-    Ok(seen || !reader.corruption().is_empty())
+    Ok(has_producer_batch || !reader.corruption().is_empty())
 }
 
 fn overlaps(view: &SegmentView, offsets: &Range<Offset>) -> bool {
@@ -134,7 +134,7 @@ fn overlaps(view: &SegmentView, offsets: &Range<Offset>) -> bool {
 }
 
 /// Passes a batch to `visit`. Returns true if it came from a producer with an id.
-fn pass(
+fn visit_batch(
     reader: &LogReader,
     scanner: &mut Scanner<'_>,
     view: &SegmentView,
@@ -151,7 +151,7 @@ fn pass(
 /// id. At a corrupt control batch, it continues with [`replay_verified`].
 fn replay(reader: &LogReader, offsets: Range<Offset>, visit: &mut Visit<'_>) -> Result<bool, StorageError> {
     let from = offsets.start;
-    let mut seen = false;
+    let mut has_producer_batch = false;
     for view in reader.views().into_iter().filter(|view| overlaps(view, &offsets)) {
         let file = reader.open_segment(&view.handle)?;
         let mut window = Vec::new();
@@ -162,13 +162,14 @@ fn replay(reader: &LogReader, offsets: Range<Offset>, visit: &mut Visit<'_>) -> 
         {
             let read = |e| StorageError::io("read", reader.segment_path(view.handle.base))(e);
             if header.is_control() && !scanner.is_checksum_valid(at, &header).map_err(read)? {
-                return Ok(replay_verified(reader, header.base_offset.max(from)..offsets.end, visit)? || seen);
+                return Ok(replay_verified(reader, header.base_offset.max(from)..offsets.end, visit)?
+                    || has_producer_batch);
             }
             if header.next_offset() > from {
-                seen |= pass(reader, &mut scanner, &view, at, header, visit)?;
+                has_producer_batch |= visit_batch(reader, &mut scanner, &view, at, header, visit)?;
             }
             at += header.size_in_bytes() as u64;
         }
     }
-    Ok(seen)
+    Ok(has_producer_batch)
 }

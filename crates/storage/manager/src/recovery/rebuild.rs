@@ -59,7 +59,7 @@ pub(crate) struct Rebuild<'a> {
     epochs: Vec<(i32, Offset)>,
     /// Base offset of the last verified batch of each epoch.
     pub(crate) last_batch_of_epoch: Vec<(i32, Offset)>,
-    pub(crate) findings: ProducerScanResult,
+    pub(crate) producer_scan: ProducerScanResult,
     /// Base offset of the first file whose synced batches differ from those that the checkpoint describes.
     pub(crate) mismatched_segment: Option<Offset>,
     /// True while the checkpoint has matched every segment.
@@ -100,7 +100,7 @@ impl<'a> Rebuild<'a> {
             log_end: 0,
             epochs: Vec::new(),
             last_batch_of_epoch: Vec::new(),
-            findings: ProducerScanResult::default(),
+            producer_scan: ProducerScanResult::default(),
             mismatched_segment: None,
             trusts_checkpoint: checkpoint.is_some(),
             stale: false,
@@ -116,17 +116,17 @@ impl<'a> Rebuild<'a> {
         expected: &ExpectedLog,
         cleanup: &mut Cleanup,
     ) -> Result<RecoveryPlan, StorageError> {
-        let found = self.verify(listing, cleanup)?;
-        let judgement = plan_recovery(expected, &found);
+        let verified = self.verify(listing, cleanup)?;
+        let plan = plan_recovery(expected, &verified);
         // Keep the files as strays if a crash is an unlikely cause: a crash rarely loses the oldest file but
         // keeps later ones, and a clean shutdown loses none.
         let is_first_gone =
-            judgement.keep == 0 && found.first().is_some_and(|first| first.base > expected.start);
+            plan.keep == 0 && verified.first().is_some_and(|first| first.base > expected.start);
         let keeps_files = (is_first_gone || self.shared.last_shutdown == LastShutdown::Clean)
             && &*self.partition.topic != METADATA_TOPIC;
         // Newest first, so that if a crash interrupts the removal, the remaining files still show the same
         // corruption.
-        for (base, size) in listing.segments.drain(judgement.keep..).rev() {
+        for (base, size) in listing.segments.drain(plan.keep..).rev() {
             match keeps_files && size > 0 {
                 true => cleanup.strays.push(base),
                 false => cleanup.removed.push((base, "it is beyond the log end")),
@@ -140,7 +140,7 @@ impl<'a> Rebuild<'a> {
                 *size = segment.size;
             }
         }
-        if judgement.keep < found.len() {
+        if plan.keep < verified.len() {
             // Rebuild from the remaining files, because another segment is now the active one.
             let report = self.report;
             *self = Self::new(self.shared, self.partition, self.dir, self.config, self.checkpoint);
@@ -148,7 +148,7 @@ impl<'a> Rebuild<'a> {
             self.report = LoadReport { recovered: 1, ..report };
             self.stale = true;
         }
-        Ok(judgement)
+        Ok(plan)
     }
 
     /// Adds the segments, oldest first. Takes files that compaction has replaced out of `listing`.
@@ -158,21 +158,22 @@ impl<'a> Rebuild<'a> {
         cleanup: &mut Cleanup,
     ) -> Result<Vec<recovery::VerifiedSegment>, StorageError> {
         let files = std::mem::take(&mut listing.segments);
-        let mut found = Vec::new();
-        for (place, &(base, size)) in files.iter().enumerate() {
+        let mut verified = Vec::new();
+        for (segment_index, &(base, size)) in files.iter().enumerate() {
             if self.is_replaced(base) {
                 cleanup.removed.push((base, "compaction has replaced it"));
                 continue;
             }
-            let segment = self.add_segment(base, size, files.get(place + 1).map(|&(next, _)| next))?;
+            let segment =
+                self.add_segment(base, size, files.get(segment_index + 1).map(|&(next, _)| next))?;
             // Raft repairs the metadata log.
             if &*self.partition.topic != METADATA_TOPIC {
-                self.refuse_overlap(&found, &segment)?;
+                self.refuse_overlap(&verified, &segment)?;
             }
-            found.push(segment);
+            verified.push(segment);
             listing.segments.push((base, size));
         }
-        Ok(found)
+        Ok(verified)
     }
 
     /// Fails if `segment` overlaps an `earlier` one. The log would otherwise end there, and this file and all
@@ -210,14 +211,14 @@ impl<'a> Rebuild<'a> {
     /// happen with a file from a backup.
     fn differs_from_checkpoint(&self, segment: &Segment) -> bool {
         let Some(checkpoint) = self.checkpoint else { return false };
-        let differs = |(place, end): (usize, Offset)| {
-            let size = checkpoint.segments[place].size;
-            let is_final = place + 1 < checkpoint.segments.len() && end <= checkpoint.recovery_point;
+        let differs = |(segment_index, end): (usize, Offset)| {
+            let size = checkpoint.segments[segment_index].size;
+            let is_final = segment_index + 1 < checkpoint.segments.len() && end <= checkpoint.recovery_point;
             is_final && size != UNVERIFIED && size != segment.size
         };
         segment.size > 0
             && segment.base < checkpoint.recovery_point
-            && self.known(segment.base).is_none_or(differs)
+            && self.find_in_checkpoint(segment.base).is_none_or(differs)
     }
 
     /// Adds one segment with its valid batches.
@@ -234,11 +235,11 @@ impl<'a> Rebuild<'a> {
         segment.first_timestamp = from.first_timestamp;
         self.log_end = self.log_end.max(from.expected).max(base);
         if from.position > 0 {
-            self.findings.replay_end = self.log_end;
+            self.producer_scan.replay_end = self.log_end;
         }
         if let Some(mut index) = from.index {
             if from.position < size {
-                self.check(&mut segment, &mut index, size, next_base)?;
+                self.scan_batches(&mut segment, &mut index, size, next_base)?;
                 self.report.recovered = 1;
             }
             match next_base {
@@ -259,19 +260,20 @@ impl<'a> Rebuild<'a> {
     /// checkpoint.
     fn known_end(&self, base: Offset, size: u64) -> Option<Offset> {
         let checkpoint = self.checkpoint?;
-        let (place, _) = self.known(base)?;
-        let is_sealed = place + 1 < checkpoint.segments.len();
-        let known = checkpoint.segments[place].size;
-        (known == size || (is_sealed && known == UNVERIFIED)).then(|| checkpoint.next_needed(place + 1))
+        let (segment_index, _) = self.find_in_checkpoint(base)?;
+        let is_sealed = segment_index + 1 < checkpoint.segments.len();
+        let recorded_size = checkpoint.segments[segment_index].size;
+        (recorded_size == size || (is_sealed && recorded_size == UNVERIFIED))
+            .then(|| checkpoint.next_needed(segment_index + 1))
     }
 
     /// Returns a segment's position in the checkpoint, and the greatest possible end offset of its batches.
-    fn known(&self, base: Offset) -> Option<(usize, Offset)> {
+    fn find_in_checkpoint(&self, base: Offset) -> Option<(usize, Offset)> {
         let checkpoint = self.checkpoint?;
-        let place = checkpoint.segments.binary_search_by_key(&base, |segment| segment.base).ok()?;
+        let segment_index = checkpoint.segments.binary_search_by_key(&base, |segment| segment.base).ok()?;
         // After a failed append, a new segment can begin beyond the log end.
-        let next = checkpoint.segments.get(place + 1).map_or(Offset::MAX, |next| next.base);
-        Some((place, next.min(checkpoint.log_end)))
+        let next = checkpoint.segments.get(segment_index + 1).map_or(Offset::MAX, |next| next.base);
+        Some((segment_index, next.min(checkpoint.log_end)))
     }
 
     /// Returns the position where the verification of a segment begins: its end if the checkpoint covers it
@@ -294,14 +296,14 @@ impl<'a> Rebuild<'a> {
         if !self.trusts_checkpoint {
             return Ok(whole_segment);
         }
-        let Some((place, end)) = self.known(base) else {
+        let Some((segment_index, end)) = self.find_in_checkpoint(base) else {
             self.trusts_checkpoint = false;
             // Usually the segment is newer than the checkpoint, which is no contradiction.
             self.stale |= base < checkpoint.log_end;
             return Ok(whole_segment);
         };
-        let record = checkpoint.segments[place];
-        let active = place + 1 == checkpoint.segments.len();
+        let record = checkpoint.segments[segment_index];
+        let active = segment_index + 1 == checkpoint.segments.len();
         if !active && record.size == UNVERIFIED && size > 0 {
             return Ok(whole_segment);
         }
@@ -311,7 +313,7 @@ impl<'a> Rebuild<'a> {
             return Ok(whole_segment);
         }
         let valid_to = checkpoint.recovery_point;
-        let holds = end <= valid_to;
+        let is_synced = end <= valid_to;
         let mut from = CheckStart {
             position: record.size,
             expected: end,
@@ -319,14 +321,14 @@ impl<'a> Rebuild<'a> {
             first_timestamp: record.first_timestamp,
             index: None,
         };
-        if holds && !active && next_base.is_some() {
+        if is_synced && !active && next_base.is_some() {
             return Ok(from);
         }
         let Some(mut index) = self.stored_index(checkpoint, &record, active)? else {
             // The batches are intact, but the whole segment must be read again to rebuild the index.
             return Ok(whole_segment);
         };
-        if holds {
+        if is_synced {
             if active {
                 let entries = index.len();
                 let generation = index.generation();
@@ -377,15 +379,15 @@ impl<'a> Rebuild<'a> {
     }
 
     /// Verifies the batches from the segment's current size on, up to the end of the file or a torn write.
-    fn check(
+    fn scan_batches(
         &mut self,
         segment: &mut Segment,
         index: &mut Index,
         mut size: u64,
         next_base: Option<Offset>,
     ) -> Result<(), StorageError> {
-        let checksums = self.needs_checksum_verification(next_base);
-        if checksums {
+        let verify_checksums = self.needs_checksum_verification(next_base);
+        if verify_checksums {
             *segment.handle.recent.lock() =
                 Some(RecentRanges::new(self.shared.clock.monotonic(), segment.size));
         }
@@ -394,31 +396,37 @@ impl<'a> Rebuild<'a> {
         // Always read the metadata log from the disk instead of the page cache: it can be opened after
         // `LogDir::load` has cleared the flag for failed syncs, and its unverified part is small.
         let is_metadata = &*self.partition.topic == METADATA_TOPIC;
-        if checksums && (self.shared.witness.is_cache_suspect() || is_metadata) {
+        if verify_checksums && (self.shared.sync_failure.is_cache_suspect() || is_metadata) {
             size = sync_failure::drop_cache(&file, &path)?.unwrap_or(size);
         }
         // One large read is faster than the kernel's growing read-ahead. This is only a hint.
         let _ = fadvise(&file, segment.size, None, Advice::WillNeed);
         let mut window = std::mem::take(&mut self.window);
-        let mut scanner =
-            Scanner::new(&file, size, if checksums { CHECKSUM_WINDOW } else { HEADER_WINDOW }, &mut window);
+        let mut scanner = Scanner::new(
+            &file,
+            size,
+            if verify_checksums { CHECKSUM_WINDOW } else { HEADER_WINDOW },
+            &mut window,
+        );
         let read = |e| StorageError::io("read", &path)(e);
         // Headers are not repaired in the metadata log, which Raft repairs, or in a segment that overlaps the
         // previous one, whose offsets cannot serve as evidence.
-        let may_restore = checksums && !is_metadata && (segment.size > 0 || segment.base == self.log_end);
+        let may_restore =
+            verify_checksums && !is_metadata && (segment.size > 0 || segment.base == self.log_end);
         let torn = loop {
             let position = segment.size;
             let mut at = scanner.at(position).map_err(read)?;
             let mut is_intact = match at {
                 ScanResult::Batch(header) => {
-                    !checksums || scanner.is_checksum_valid(position, &header).map_err(read)?
+                    !verify_checksums || scanner.is_checksum_valid(position, &header).map_err(read)?
                 }
                 _ => false,
             };
-            let before = self.before();
+            let preceding = self.preceding_batch();
             if may_restore
-                && !(is_intact && before.is_continued_by(at))
-                && let Some(header) = header_repair::restore(&mut scanner, position, before).map_err(read)?
+                && !(is_intact && preceding.is_continued_by(at))
+                && let Some(header) =
+                    header_repair::restore(&mut scanner, position, preceding).map_err(read)?
             {
                 header_repair::write(&path, position, &header)?;
                 at = ScanResult::Batch(header);
@@ -447,17 +455,17 @@ impl<'a> Rebuild<'a> {
                 *segment.handle.recent.lock() = Some(RecentRanges::new(self.shared.clock.monotonic(), end));
                 let now = self.shared.clock.wall().0;
                 header.max_timestamp = header.max_timestamp.min(now).max(next.max_timestamp);
-                self.findings.has_corruption = true;
+                self.producer_scan.has_corruption = true;
             }
             if !segment.add_batch(index, &header, self.config.index_interval_bytes) {
                 break Some("an offset is too high for the segment");
             }
-            if checksums {
+            if verify_checksums {
                 self.report.checked_bytes += header.size_in_bytes() as u64;
             }
             self.log_end = header.next_offset();
             if header.has_producer_id() || header.is_control() || is_corrupt {
-                self.findings.replay_end = self.log_end;
+                self.producer_scan.replay_end = self.log_end;
             }
             let epoch = header.partition_leader_epoch;
             let base = header.base_offset;
@@ -474,12 +482,17 @@ impl<'a> Rebuild<'a> {
     }
 
     /// Returns the end of the verified batches, and the leader epoch there.
-    fn before(&self) -> PrecedingBatch {
-        let known = if self.stale { &[][..] } else { self.checkpoint.map_or(&[][..], |known| &known.epochs) };
-        let known = || known[..known.partition_point(|(_, start)| *start <= self.log_end)].last();
+    fn preceding_batch(&self) -> PrecedingBatch {
+        let stored_epochs = if self.stale {
+            &[][..]
+        } else {
+            self.checkpoint.map_or(&[][..], |stored_epochs| &stored_epochs.epochs)
+        };
+        let stored_epochs =
+            || stored_epochs[..stored_epochs.partition_point(|(_, start)| *start <= self.log_end)].last();
         PrecedingBatch {
             end: self.log_end,
-            epoch: self.epochs.last().or_else(known).map(|(epoch, _)| *epoch),
+            epoch: self.epochs.last().or_else(stored_epochs).map(|(epoch, _)| *epoch),
         }
     }
 
@@ -498,8 +511,8 @@ impl<'a> Rebuild<'a> {
 
     /// Returns a segment's creation time from the checkpoint, or the current time if it is not listed there.
     fn created(&self, base: Offset) -> i64 {
-        let known = self.checkpoint.and_then(|c| c.segments.iter().find(|segment| segment.base == base));
-        known.map_or_else(|| self.shared.clock.wall().0, |segment| segment.created)
+        let record = self.checkpoint.and_then(|c| c.segments.iter().find(|segment| segment.base == base));
+        record.map_or_else(|| self.shared.clock.wall().0, |segment| segment.created)
     }
 
     fn path(&self, base: Offset) -> PathBuf {
@@ -517,9 +530,9 @@ impl<'a> Rebuild<'a> {
         let mut state = LogState::empty(first.base, now);
         // If the last file is unchanged, use the checkpoint's log end, because after a truncation the log end
         // can be beyond the last batch.
-        let whole = !self.stale && self.report.truncated_bytes == 0 && self.report.recovered == 0;
+        let is_unchanged = !self.stale && self.report.truncated_bytes == 0 && self.report.recovered == 0;
         let unchanged = self.checkpoint.filter(|c| {
-            whole
+            is_unchanged
                 && c.segments.last().map(|segment| segment.base)
                     == listing.segments.last().map(|&(base, _)| base)
         });
@@ -528,7 +541,7 @@ impl<'a> Rebuild<'a> {
             Some(checkpoint) => checkpoint.recovery_point,
             // `recovery-point-offset-checkpoint` may describe an earlier log of that name, or truncated
             // batches.
-            None if self.shared.last_shutdown.ours() => 0,
+            None if self.shared.last_shutdown.was_ottla() => 0,
             None => self.shared.kafka_checkpoints.recovery_points.get(self.partition).copied().unwrap_or(0),
         };
         state.recovery_point = synced.clamp(first.base.min(state.log_end), state.log_end);
@@ -539,7 +552,7 @@ impl<'a> Rebuild<'a> {
         state.aborted_end = self.checkpoint.map_or(0, |known| known.aborted_end.min(state.recovery_point));
         state.segments = self.segments;
         state.index = self.index;
-        state.stored = self.stored;
+        state.stored_index = self.stored;
         state.epochs = self.epochs;
         state
     }

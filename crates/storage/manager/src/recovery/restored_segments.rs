@@ -22,10 +22,10 @@ use crate::{
 };
 
 /// Adds the older files that lead up to the log to its checkpoint, and takes all other older files out of
-/// `listing`. `deleted` is the log start that the broker stored before it deleted segments itself.
+/// `listing`. `deleted_before` is the log start that the broker stored before it deleted segments itself.
 pub(crate) fn adopt_or_discard(
     (partition, dir, start): (&TopicPartition, &Path, LastShutdown),
-    deleted: Option<Offset>,
+    deleted_before: Option<Offset>,
     checkpoint: &mut Checkpoint,
     listing: &mut Listing,
     cleanup: &mut Cleanup,
@@ -34,14 +34,15 @@ pub(crate) fn adopt_or_discard(
     let mut older = listing.segments.partition_point(|&(base, _)| base < first);
     // A log start inside a segment always comes from a deliberate deletion, and it is the only kind that
     // Kafka stores.
-    let deleted = deleted.unwrap_or(if checkpoint.log_start > first { checkpoint.log_start } else { 0 });
+    let deleted_before =
+        deleted_before.unwrap_or(if checkpoint.log_start > first { checkpoint.log_start } else { 0 });
     let is_metadata = &*partition.topic == METADATA_TOPIC;
     while let Some(&(base, size)) = listing.segments[..older].last()
-        && deleted < checkpoint.segments[0].base
+        && deleted_before < checkpoint.segments[0].base
         && !is_metadata
         && prepend(&SegmentFile { path: dir.join(names::segment(base)), base, size }, checkpoint)?
     {
-        checkpoint.log_start = deleted.max(base);
+        checkpoint.log_start = deleted_before.max(base);
         older -= 1;
     }
     // A crash can interrupt a deletion, and a power failure can undo it.
@@ -49,7 +50,7 @@ pub(crate) fn adopt_or_discard(
     let older: Vec<_> = listing.segments.drain(..older).collect();
     let ends = older.iter().skip(1).map(|&(next, _)| next).chain([checkpoint.segments[0].base]);
     for (&(base, size), end) in older.iter().zip(ends) {
-        if size == 0 || (was_deleting && (is_metadata || end <= deleted)) {
+        if size == 0 || (was_deleting && (is_metadata || end <= deleted_before)) {
             cleanup.removed.push((base, "it is before the log start"));
         } else {
             cleanup.strays.push(base);

@@ -63,7 +63,7 @@ impl Block {
     }
 
     /// Same as [`is_intact`](Self::is_intact), but reads the file in pieces.
-    pub(crate) fn is_whole_in(&self, scanner: &mut Scanner<'_>) -> io::Result<bool> {
+    pub(crate) fn is_intact_in_file(&self, scanner: &mut Scanner<'_>) -> io::Result<bool> {
         let mut at = self.bytes.start;
         let mut sum = self.digests[0];
         while at < self.bytes.end {
@@ -81,7 +81,7 @@ impl Block {
     }
 
     /// True if offsets, lengths, leader epochs and checksum fields are as they were written.
-    pub(crate) fn has_whole_headers(&self, bytes: &[u8]) -> bool {
+    pub(crate) fn has_intact_headers(&self, bytes: &[u8]) -> bool {
         self.leads_to_digest(batches(bytes))
     }
 
@@ -94,32 +94,32 @@ impl Block {
     /// Returns the spans that cannot be proven intact, in order. `epochs` are the log's leader epochs with
     /// their start offsets.
     pub(crate) fn corruption(&self, bytes: &[u8], epochs: &[(LeaderEpoch, Offset)]) -> Vec<Span> {
-        if self.has_whole_headers(bytes) {
+        if self.has_intact_headers(bytes) {
             return self.wrong_checksums(bytes);
         }
         let all = (0..self.len(), self.offsets.clone());
         // If the offsets have gaps, a corrupt offset can look plausible, so the whole block counts as
         // corrupt.
-        vec![if self.has_gaps { all } else { self.between_whole_ends(bytes, epochs).unwrap_or(all) }]
+        vec![if self.has_gaps { all } else { self.between_valid_ends(bytes, epochs).unwrap_or(all) }]
     }
 
     fn wrong_checksums(&self, bytes: &[u8]) -> Vec<Span> {
-        let mut found = Vec::new();
+        let mut spans = Vec::new();
         let mut at = 0;
         let mut batches = batches(bytes).peekable();
         while let Some(batch) = batches.next() {
             let end = batches.peek().map_or(self.offsets.end, |(next, _)| next.base_offset);
             if !has_valid_crc(&batch) {
-                found.push((at..at + batch.1.len(), batch.0.base_offset..end));
+                spans.push((at..at + batch.1.len(), batch.0.base_offset..end));
             }
             at += batch.1.len();
         }
-        found
+        spans
     }
 
     /// Narrows down the corruption to the span between the valid batches at the beginning of the block and
     /// the valid batches that lead up to its end.
-    fn between_whole_ends(&self, bytes: &[u8], epochs: &[(LeaderEpoch, Offset)]) -> Option<Span> {
+    fn between_valid_ends(&self, bytes: &[u8], epochs: &[(LeaderEpoch, Offset)]) -> Option<Span> {
         let (start, first) = follow(bytes, self.offsets.start, epochs);
         if start == bytes.len() {
             return None;
@@ -186,7 +186,9 @@ mod tests {
         let is_whole = |bytes: &[u8]| {
             let mut file = tempfile::tempfile().expect("a file");
             io::Write::write_all(&mut file, bytes).expect("writes");
-            block.is_whole_in(&mut Scanner::new(&file, block.bytes.end, 16, &mut Vec::new())).expect("reads")
+            block
+                .is_intact_in_file(&mut Scanner::new(&file, block.bytes.end, 16, &mut Vec::new()))
+                .expect("reads")
         };
         assert!(is_whole(&bytes));
         for at in 0..bytes.len() {

@@ -117,7 +117,7 @@ impl FileCache {
             *slot = Some(Arc::clone(&file));
             file
         };
-        self.remember(handle);
+        self.register_and_evict(handle);
         Ok(file)
     }
 
@@ -157,7 +157,7 @@ impl FileCache {
 
     /// Registers a newly opened file. Beyond the limit, closes files that were not used recently
     /// (second-chance algorithm).
-    fn remember(&self, handle: &Arc<SegmentHandle>) {
+    fn register_and_evict(&self, handle: &Arc<SegmentHandle>) {
         let mut open = self.open.lock();
         open.push_back(Arc::downgrade(handle));
         let mut tries = open.len().saturating_mul(2);

@@ -128,7 +128,7 @@ impl Index {
     }
 
     /// Returns the last entry with `from < position <= to`.
-    pub(crate) fn cut(&self, from: u64, to: u64) -> Option<Entry> {
+    pub(crate) fn last_entry_between(&self, from: u64, to: u64) -> Option<Entry> {
         let after = self.entries.partition_point(|entry| u64::from(entry.position) <= to);
         let entry = self.entries[after.checked_sub(1)?];
         (u64::from(entry.position) > from).then_some(entry)
@@ -284,8 +284,8 @@ mod tests {
         let index = filled(10);
         assert_eq!(index.floor(7).map(|e| e.relative), Some(6));
         assert_eq!(index.floor(6).map(|e| e.relative), Some(6));
-        assert_eq!(index.cut(5000, 14_999).map(|e| e.position), Some(10_000));
-        assert_eq!(index.cut(5000, 9_999), None);
+        assert_eq!(index.last_entry_between(5000, 14_999).map(|e| e.position), Some(10_000));
+        assert_eq!(index.last_entry_between(5000, 9_999), None);
         assert_eq!(index.before_time(4).map(|e| e.max_before), Some(3));
         assert_eq!(Index::default().floor(3), None);
     }

@@ -15,10 +15,10 @@ pub(crate) const NOT_FOLLOWED: &str = "no batch follows this one: check the disk
 
 /// Maximum size of a small batch, in bytes. After a larger batch, the scanner reads only the next header, not
 /// a whole window.
-const SMALL: usize = 2 << 10;
+const SMALL_BATCH_BYTES: usize = 2 << 10;
 
 /// Maximum size in bytes of a batch that is read into the heap. A larger one gets its own mapping.
-const USUAL_MAX: usize = 1 << 20;
+const MAX_HEAP_BATCH_BYTES: usize = 1 << 20;
 
 /// Smallest unit that a disk writes, in bytes.
 const SECTOR: u64 = 512;
@@ -43,32 +43,34 @@ pub(crate) struct Scanner<'a> {
     file: &'a File,
     end: u64,
     window: &'a mut Vec<u8>,
-    size: usize,
-    start: u64,
+    window_size: usize,
+    window_start: u64,
     /// True after a large batch in a scan of headers. The next read then fetches only the requested bytes.
     sparse: bool,
 }
 
 impl<'a> Scanner<'a> {
-    /// Creates a scanner that reads `file` up to byte `end`. It reads `size` bytes at a time into `window`.
-    pub(crate) fn new(file: &'a File, end: u64, size: usize, window: &'a mut Vec<u8>) -> Self {
+    /// Creates a scanner that reads `file` up to byte `end`. It reads `window_size` bytes at a time into
+    /// `window`.
+    pub(crate) fn new(file: &'a File, end: u64, window_size: usize, window: &'a mut Vec<u8>) -> Self {
         window.clear();
-        Self { file, end, window, size, start: 0, sparse: false }
+        Self { file, end, window, window_size, window_start: 0, sparse: false }
     }
 
     /// Returns `len` bytes from `position`, or fewer at the end.
     pub(crate) fn bytes(&mut self, position: u64, len: usize) -> io::Result<&[u8]> {
         let available = usize::try_from(self.end.saturating_sub(position)).unwrap_or(usize::MAX);
         let len = len.min(available);
-        let inside = position >= self.start && position + len as u64 <= self.start + self.window.len() as u64;
+        let inside = position >= self.window_start
+            && position + len as u64 <= self.window_start + self.window.len() as u64;
         if !inside {
-            let want = if self.sparse { len } else { self.size.max(len).min(available) };
+            let want = if self.sparse { len } else { self.window_size.max(len).min(available) };
             self.window.resize(want, 0);
-            self.start = position;
+            self.window_start = position;
             let got = read_full(self.file, self.window, position)?;
             self.window.truncate(got);
         }
-        let from = usize::try_from(position - self.start).expect("within the window");
+        let from = usize::try_from(position - self.window_start).expect("within the window");
         let to = (from + len).min(self.window.len());
         Ok(&self.window[from..to])
     }
@@ -84,11 +86,11 @@ impl<'a> Scanner<'a> {
         if matches!(format, Some(0 | 1)) && self.is_old_format(position, left)? {
             return Ok(ScanResult::OldFormat);
         }
-        let head = self.bytes(position, BatchHeader::LEN)?;
-        if head.len() < BatchHeader::LEN {
+        let header_bytes = self.bytes(position, BatchHeader::LEN)?;
+        if header_bytes.len() < BatchHeader::LEN {
             return Ok(ScanResult::Torn("the file ends within a batch header"));
         }
-        let Ok(header) = BatchHeader::parse(head) else {
+        let Ok(header) = BatchHeader::parse(header_bytes) else {
             return Ok(ScanResult::Torn("a batch header is invalid"));
         };
         if header.size_in_bytes() as u64 > left {
@@ -103,7 +105,7 @@ impl<'a> Scanner<'a> {
         {
             return Ok(ScanResult::Torn("a batch has impossible offsets"));
         }
-        self.sparse = header.size_in_bytes() > SMALL && self.size <= HEADER_WINDOW;
+        self.sparse = header.size_in_bytes() > SMALL_BATCH_BYTES && self.window_size <= HEADER_WINDOW;
         Ok(ScanResult::Batch(header))
     }
 
@@ -116,14 +118,14 @@ impl<'a> Scanner<'a> {
     /// The checksum is not verified. Otherwise a message with a wrong checksum would count as torn, and
     /// recovery would truncate the log there.
     fn is_old_format(&mut self, position: u64, left: u64) -> io::Result<bool> {
-        let head = self.bytes(position, 30)?;
-        let key_at = match head.get(16) {
+        let header_bytes = self.bytes(position, 30)?;
+        let key_at = match header_bytes.get(16) {
             Some(0) => 18,
             Some(1) => 26,
             _ => return Ok(false),
         };
-        let size = number(head, 8);
-        let key = number(head, key_at);
+        let size = number(header_bytes, 8);
+        let key = number(header_bytes, key_at);
         let Some(size) = size.filter(|&size| size + 12 <= left) else { return Ok(false) };
         // A length of -1 means that there is no key or value.
         let value_at = key_at as u64 + 4 + key.unwrap_or(0);
@@ -141,15 +143,16 @@ impl<'a> Scanner<'a> {
         let mut crc = 0;
         while at < end {
             // Use up the window first, so that no byte is read twice.
-            let buffered = (self.start + self.window.len() as u64).saturating_sub(at);
-            let most = if at >= self.start && buffered > 0 { buffered } else { self.size as u64 };
+            let buffered = (self.window_start + self.window.len() as u64).saturating_sub(at);
+            let most =
+                if at >= self.window_start && buffered > 0 { buffered } else { self.window_size as u64 };
             let len = usize::try_from(most.min(end - at)).expect("at most a window");
-            let piece = self.bytes(at, len)?;
-            if piece.is_empty() {
+            let chunk = self.bytes(at, len)?;
+            if chunk.is_empty() {
                 return Ok(false);
             }
-            crc = crc32c::crc32c_append(crc, piece);
-            at += piece.len() as u64;
+            crc = crc32c::crc32c_append(crc, chunk);
+            at += chunk.len() as u64;
         }
         Ok(crc == header.crc)
     }
@@ -202,7 +205,8 @@ impl<'a> Scanner<'a> {
     /// Reads the whole batch at `position`.
     pub(crate) fn read_batch(&self, position: u64, header: &BatchHeader) -> io::Result<Bytes> {
         let len = header.size_in_bytes();
-        let mut bytes = Vec::with_capacity(if len > USUAL_MAX { len.max(MAPPED_CAPACITY) } else { len });
+        let mut bytes =
+            Vec::with_capacity(if len > MAX_HEAP_BATCH_BYTES { len.max(MAPPED_CAPACITY) } else { len });
         bytes.resize(len, 0);
         let got = read_full(self.file, &mut bytes, position)?;
         bytes.truncate(got);

@@ -67,18 +67,18 @@ impl WriteBehind {
     }
 
     /// Counts an append. Most calls take no lock.
-    pub(crate) fn appended(&self, handle: &Arc<SegmentHandle>, bytes: usize) {
+    pub(crate) fn record_append(&self, handle: &Arc<SegmentHandle>, bytes: usize) {
         let Some(writer) = self.writer.get() else { return };
         let bytes = bytes as i64;
         let reaches = |before: i64, limit: i64| before < limit && before + bytes >= limit;
         let total = self.total.fetch_add(bytes, Ordering::Relaxed);
-        let own = handle.unwritten.fetch_add(bytes, Ordering::Relaxed);
-        if reaches(own, FULL) {
+        let segment_bytes = handle.unwritten.fetch_add(bytes, Ordering::Relaxed);
+        if reaches(segment_bytes, FULL) {
             self.queue.lock().full.push_back(Arc::downgrade(handle));
-        } else if own == 0 {
+        } else if segment_bytes == 0 {
             self.queue.lock().oldest.push_back(Arc::downgrade(handle));
         }
-        if reaches(own, FULL) || reaches(total, writer.limit) {
+        if reaches(segment_bytes, FULL) || reaches(total, writer.limit) {
             writer.alarm.ring();
         }
     }
@@ -163,8 +163,8 @@ mod tests {
         let behind = with_limit(64 << 20);
         let handles = [0, 1, 2].map(SegmentHandle::new);
         for (handle, kib) in handles.iter().zip([1, 1024, 1023]) {
-            behind.appended(handle, kib * KIB);
-            behind.appended(handle, kib * KIB);
+            behind.record_append(handle, kib * KIB);
+            behind.record_append(handle, kib * KIB);
         }
         behind.start_due();
         assert_eq!(unwritten(&handles), [2, 0, 2046]);
@@ -177,10 +177,10 @@ mod tests {
     fn starts_the_oldest_segments_when_the_limit_is_reached() {
         let behind = with_limit(100 * KIB);
         let handles = [0, 1, 2].map(SegmentHandle::new);
-        handles.iter().for_each(|handle| behind.appended(handle, 40 * KIB));
+        handles.iter().for_each(|handle| behind.record_append(handle, 40 * KIB));
         behind.start_due();
         assert_eq!(unwritten(&handles), [0, 40, 40]);
-        behind.appended(&handles[0], 40 * KIB);
+        behind.record_append(&handles[0], 40 * KIB);
         behind.start_due();
         assert_eq!(unwritten(&handles), [40, 0, 40]);
     }
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn forgets_the_bytes_of_deleted_segments() {
         let behind = with_limit(100 * KIB);
-        behind.appended(&SegmentHandle::new(0), 200 * KIB);
+        behind.record_append(&SegmentHandle::new(0), 200 * KIB);
         behind.start_due();
         assert_eq!(behind.total.load(Ordering::Relaxed), 0);
     }

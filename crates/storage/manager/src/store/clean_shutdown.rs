@@ -41,7 +41,7 @@ pub(crate) enum LastShutdown {
 
 impl LastShutdown {
     /// True if Ottla ran last, not Kafka.
-    pub(crate) fn ours(self) -> bool {
+    pub(crate) fn was_ottla(self) -> bool {
         matches!(self, Self::Clean | Self::Unclean)
     }
 }
@@ -92,7 +92,7 @@ pub(crate) fn lock(dir: &Path) -> Result<File, StorageError> {
 
 /// State at the beginning of a run.
 pub(crate) struct StartupState {
-    pub(crate) start: LastShutdown,
+    pub(crate) last_shutdown: LastShutdown,
     /// Broker epoch from the clean-shutdown marker.
     pub(crate) broker_epoch: Option<i64>,
 }
@@ -100,13 +100,13 @@ pub(crate) struct StartupState {
 /// Detects how the last run ended, records the new run, and removes the clean-shutdown marker.
 pub(crate) fn begin(dir: &Path, store: &Store) -> Result<StartupState, StorageError> {
     let path = dir.join(names::CLEAN_SHUTDOWN);
-    let marker = marker_of(&path)?;
+    let marker = marker_identity(&path)?;
     let broker_epoch = match text::read_optional(&path)? {
         Some(text) => parse_marker(&text),
         None => None,
     };
     let last = store.get(Family::Index, names::DIR_KEY)?.and_then(|bytes| ShutdownRecord::from_bytes(&bytes));
-    let start = match (last, marker) {
+    let last_shutdown = match (last, marker) {
         (Some(ShutdownRecord { marker: Some(ours) }), Some(found)) if ours == found => LastShutdown::Clean,
         (_, Some(_)) => LastShutdown::KafkaClean,
         (Some(ShutdownRecord { marker: None }), None) => LastShutdown::Unclean,
@@ -114,7 +114,7 @@ pub(crate) fn begin(dir: &Path, store: &Store) -> Result<StartupState, StorageEr
     };
     let mut changes = store.changes();
     changes.put(Family::Index, names::DIR_KEY, &ShutdownRecord { marker: None }.to_bytes());
-    if !start.ours() {
+    if !last_shutdown.was_ottla() {
         // Kafka has changed the files since. Delete the checkpoints, because recovery after a crash would
         // otherwise use them.
         changes.delete_range(Family::Index, names::CHECKPOINTS.start, names::CHECKPOINTS.end);
@@ -130,32 +130,33 @@ pub(crate) fn begin(dir: &Path, store: &Store) -> Result<StartupState, StorageEr
     }
     // Every clean shutdown writes the recovery points. Without that file, missing logs cannot be detected, so
     // the shutdown must not be reported as clean through its broker epoch.
-    let is_proven = start == LastShutdown::Clean || dir.join(names::RECOVERY_POINTS).exists();
-    Ok(StartupState { start, broker_epoch: if is_proven { broker_epoch } else { None } })
+    let has_recovery_points =
+        last_shutdown == LastShutdown::Clean || dir.join(names::RECOVERY_POINTS).exists();
+    Ok(StartupState { last_shutdown, broker_epoch: if has_recovery_points { broker_epoch } else { None } })
 }
 
 /// Writes the clean-shutdown marker, and records that Ottla wrote it.
 pub(crate) fn end(dir: &Path, store: &Store, broker_epoch: i64) -> Result<(), StorageError> {
-    let marker = mark(dir, broker_epoch)?;
+    let marker = write_marker(dir, broker_epoch)?;
     let mut changes = store.changes();
     changes.put(Family::Index, names::DIR_KEY, &ShutdownRecord { marker }.to_bytes());
     changes.commit_synced()
 }
 
 /// Writes the clean-shutdown marker. Without a record in the store, it counts as Kafka's.
-pub(crate) fn mark(dir: &Path, broker_epoch: i64) -> Result<Option<(u64, i64)>, StorageError> {
+pub(crate) fn write_marker(dir: &Path, broker_epoch: i64) -> Result<Option<(u64, i64)>, StorageError> {
     let path = dir.join(names::CLEAN_SHUTDOWN);
     let text = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
     text::replace(&path, text.as_bytes(), true)?;
-    marker_of(&path)
+    marker_identity(&path)
 }
 
 /// Returns the marker's inode and its modification time in nanoseconds, or `None` if there is no marker.
-fn marker_of(path: &Path) -> Result<Option<(u64, i64)>, StorageError> {
+fn marker_identity(path: &Path) -> Result<Option<(u64, i64)>, StorageError> {
     match fs::metadata(path) {
-        Ok(found) => Ok(Some((
-            found.ino(),
-            found.mtime().wrapping_mul(1_000_000_000).wrapping_add(found.mtime_nsec()),
+        Ok(metadata) => Ok(Some((
+            metadata.ino(),
+            metadata.mtime().wrapping_mul(1_000_000_000).wrapping_add(metadata.mtime_nsec()),
         ))),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(e) => Err(StorageError::io("read the time of", path)(e)),

@@ -13,7 +13,7 @@ use std::{
 use crate::{
     error::StorageError,
     names,
-    store::{MARK, Store, failure::StoreFailure},
+    store::{CORRUPTION_MARKER, Store, failure::StoreFailure},
 };
 
 /// Opens the store of the log directory `dir`, and replaces it if it is corrupt. The timestamp `wall` makes
@@ -56,7 +56,7 @@ fn open_intact(path: &Path) -> Result<Result<Store, PathBuf>, StorageError> {
 /// Describes corruption that RocksDB would not report. For example, if the file `CURRENT` is missing, RocksDB
 /// would create a new store and delete the old files.
 fn find_corruption(store: &Path) -> Result<Option<String>, StorageError> {
-    if is_file(&store.join(MARK)) {
+    if is_file(&store.join(CORRUPTION_MARKER)) {
         return Ok(Some("an earlier run could not read it".into()));
     }
     if is_file(&store.join("CURRENT")) {

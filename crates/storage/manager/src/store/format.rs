@@ -32,7 +32,7 @@ pub fn check_format(dir: &Path) -> Result<(), StorageError> {
 }
 
 /// Writes the format file if it is missing or corrupt. The store must have passed [`check_format`].
-pub(crate) fn record(dir: &Path) {
+pub(crate) fn write_if_missing(dir: &Path) {
     if read(dir) != Some(FORMAT) {
         // A store without this file can still be opened, so the write needs no sync and may fail on a full
         // disk. A future format version, however, must be synced before the first write that depends on it.
@@ -126,7 +126,7 @@ mod tests {
             let (dir, store) = used();
             fs::write(store.join(FILE), line(other)).expect("writes");
             // Only the other version can tell whether its store is corrupt.
-            fs::write(store.join(store::MARK), b"").expect("writes");
+            fs::write(store.join(store::CORRUPTION_MARKER), b"").expect("writes");
             let before = contents(dir.path());
             let error = open(&dir).expect_err("is refused");
             assert!(matches!(error, StorageError::OtherFormat { found, .. } if found == other), "{error}");

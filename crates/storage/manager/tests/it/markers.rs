@@ -35,7 +35,7 @@ impl IoThrottle for Unpaced {
         usize::MAX
     }
 
-    fn transferred(&self, _: usize) -> Result<(), StorageError> {
+    fn on_transferred(&self, _: usize) -> Result<(), StorageError> {
         Ok(())
     }
 }

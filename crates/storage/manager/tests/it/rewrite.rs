@@ -63,7 +63,7 @@ impl IoThrottle for Steps {
         [1500, 32 << 10, 9000, 1 << 20][step % 4]
     }
 
-    fn transferred(&self, _: usize) -> Result<(), StorageError> {
+    fn on_transferred(&self, _: usize) -> Result<(), StorageError> {
         Ok(())
     }
 }
@@ -478,7 +478,7 @@ fn writes_new_segments_in_steps_of_256_kib() {
             1 << 20
         }
 
-        fn transferred(&self, _: usize) -> Result<(), StorageError> {
+        fn on_transferred(&self, _: usize) -> Result<(), StorageError> {
             Ok(())
         }
     }

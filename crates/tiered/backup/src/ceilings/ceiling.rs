@@ -41,15 +41,15 @@ impl Ceiling {
         }
         let skipped = SKIPPED.get(defaults)?.unwrap_or(0);
         let common = Self::above(None, skipped.into());
-        let notes = RESERVATIONS.all(defaults)?.into_iter().filter(|(context, _)| is_context(context));
-        let own = notes.filter_map(|(context, note)| {
+        let reservations = RESERVATIONS.all(defaults)?.into_iter().filter(|(context, _)| is_context(context));
+        let per_context = reservations.filter_map(|(context, reservation)| {
             // No schema has the id of a marker record, so it needs no ceiling. As a result, a permanent
             // deletion, which writes such a marker, does not depend on object storage.
-            let ends_with_mark = note.skipped >= skipped && note.mark == note.highest;
-            let highest = i64::from(note.after_restores(skipped).highest) - i64::from(ends_with_mark);
+            let ends_with_mark = reservation.skipped >= skipped && reservation.mark == reservation.highest;
+            let highest = i64::from(reservation.after_restores(skipped).highest) - i64::from(ends_with_mark);
             (highest >= common.below).then(|| Self::above(Some(context.to_owned()), highest))
         });
-        Ok(own.chain([common.clone()]).collect())
+        Ok(per_context.chain([common.clone()]).collect())
     }
 
     /// Returns the lowest ceiling that is greater than `id`.
@@ -98,7 +98,8 @@ pub(crate) fn reservations_after_restore(
             continue;
         };
         let key = RESERVATIONS.at(context);
-        if key.get(defaults)?.is_none_or(|note| note.after_restores(skipped).highest < highest) {
+        if key.get(defaults)?.is_none_or(|reservation| reservation.after_restores(skipped).highest < highest)
+        {
             writes.push(
                 key.write(defaults, Some(&IdReservation { skipped, highest, ..IdReservation::default() }))?,
             );
@@ -122,8 +123,12 @@ mod tests {
     fn notes(contexts: &[(&str, i32, i32)]) -> Overrides {
         let mut defaults = Overrides::new();
         for &(context, highest, mark) in contexts {
-            let note = IdReservation { highest, mark, ..IdReservation::default() };
-            RESERVATIONS.at(context).write(&defaults, Some(&note)).expect("not set").apply(&mut defaults);
+            let reservation = IdReservation { highest, mark, ..IdReservation::default() };
+            RESERVATIONS
+                .at(context)
+                .write(&defaults, Some(&reservation))
+                .expect("not set")
+                .apply(&mut defaults);
         }
         defaults
     }

@@ -43,7 +43,7 @@ pub(super) struct PartitionBackup {
     epoch: LeaderEpoch,
     generation: Generation,
     /// The series that can be continued. `None` if the next chunk must begin a new series.
-    tip: Option<SeriesSummary>,
+    open_series: Option<SeriesSummary>,
     /// Number of the next series.
     next_number: u32,
     /// A series with a corrupt or missing chunk, which must not be continued.
@@ -53,7 +53,7 @@ pub(super) struct PartitionBackup {
     rounds: u64,
     is_check_due: bool,
     /// Chooses the chunk that the next check reads back.
-    turn: usize,
+    read_back_index: usize,
 }
 
 impl PartitionBackup {
@@ -64,13 +64,13 @@ impl PartitionBackup {
             epoch: replica.view().leader_epoch,
             replica,
             generation,
-            tip: None,
+            open_series: None,
             next_number: 0,
             corrupt: None,
             obsolete: Vec::new(),
             rounds: 0,
             is_check_due: true,
-            turn: now.0.unsigned_abs() as usize,
+            read_back_index: now.0.unsigned_abs() as usize,
         }
     }
 
@@ -95,27 +95,27 @@ impl PartitionBackup {
     ///
     /// # Errors
     /// A message with the remedy.
-    pub(super) async fn advance(&mut self, parts: &CompactedDependencies) -> Result<bool, String> {
-        let now = parts.tiering.owner().store_now().ok_or("the bucket's time is not known yet")?;
+    pub(super) async fn advance(&mut self, deps: &CompactedDependencies) -> Result<bool, String> {
+        let now = deps.tiering.owner().store_now().ok_or("the bucket's time is not known yet")?;
         // Store the topic's description first, because the metadata backup may not contain the topic yet.
-        parts.tiering.describe(self.replica.id().topic).await?;
+        deps.tiering.describe(self.replica.id().topic).await?;
         if self.is_check_due {
-            self.check(parts, now).await?;
+            self.check(deps, now).await?;
             self.is_check_due = false;
         }
-        let log = block_in_place(|| self.log())?;
-        match self.tip.map_or(BackupStep::Renew, |tip| tip.step(&log, now)) {
+        let log = block_in_place(|| self.log_state())?;
+        match self.open_series.map_or(BackupStep::Renew, |open_series| open_series.step(&log, now)) {
             BackupStep::UpToDate => return Ok(true),
             BackupStep::Continue => {}
-            BackupStep::Renew => self.tip = None,
+            BackupStep::Renew => self.open_series = None,
             BackupStep::RenewAfterLoss => {
                 warn!(
                     "{} has lost records that are in its backup, so a new backup is started. The old one is \
                      in {}",
                     self.replica.name(),
-                    directory(parts.tiering.bucket().prefix(), self.replica.id())
+                    directory(deps.tiering.bucket().prefix(), self.replica.id())
                 );
-                self.tip = None;
+                self.open_series = None;
             }
             BackupStep::Preserve => {
                 return Err("the partition has lost all records, so its backup is left as it is. Restart \
@@ -123,10 +123,10 @@ impl PartitionBackup {
                     .into());
             }
         }
-        self.write(parts, &log, now).await
+        self.write(deps, &log, now).await
     }
 
-    fn log(&self) -> Result<LogState, String> {
+    fn log_state(&self) -> Result<LogState, String> {
         let log = self.replica.leader_log().ok_or("the disk is not responding. Check the log directories")?;
         let last_stable_offset = log.last_stable_offset.max(log.lineage.log_start);
         Ok(LogState { lineage: log.lineage, last_stable_offset, size: self.replica.size() })
@@ -136,13 +136,13 @@ impl PartitionBackup {
     /// chunk reaches the last stable offset.
     async fn write(
         &mut self,
-        parts: &CompactedDependencies,
+        deps: &CompactedDependencies,
         log: &LogState,
         now: Millis,
     ) -> Result<bool, String> {
-        let last = self.tip.map(|tip| tip.last);
+        let last = self.open_series.map(|open_series| open_series.last);
         let from = last.map_or(log.lineage.log_start, |last| last.end);
-        let _memory = parts.tiering.bucket().reserve(source::memory(log.size)).await;
+        let _memory = deps.tiering.bucket().reserve(source::memory(log.size)).await;
         let contents = block_in_place(|| source::read(&self.replica, from..log.last_stable_offset)).map_err(
             |error| format!("the log cannot be read from offset {from} ({error}). Check the disk"),
         )?;
@@ -150,12 +150,15 @@ impl PartitionBackup {
             return Err("the leader has changed".into());
         }
         // After an outage, the last known time of the object store is stale.
-        let latest = now.max(parts.clock.wall());
+        let latest = now.max(deps.clock.wall());
         let retention_ms = self.replica.settings().delete_retention_ms;
         // Compaction may have removed tombstones that the series lacks, so the next call begins a new series.
-        if contents.is_compacted && self.tip.is_some_and(|tip| tip.may_miss_tombstones(retention_ms, latest))
+        if contents.is_compacted
+            && self
+                .open_series
+                .is_some_and(|open_series| open_series.may_miss_tombstones(retention_ms, latest))
         {
-            self.tip = None;
+            self.open_series = None;
             return Ok(false);
         }
         let new =
@@ -169,25 +172,26 @@ impl PartitionBackup {
             log_start: log.lineage.log_start.max(last.map_or(0, |last| last.log_start)),
             is_restore_point: contents.end == log.last_stable_offset,
         };
-        let bucket = parts.tiering.bucket();
+        let bucket = deps.tiering.bucket();
         let path = chunk.path(bucket.prefix(), self.replica.id());
         let object = chunk.encode(self.replica.id(), contents.batches);
         let size = object.len() as u64;
         bucket.put(&path, object).await.map_err(|error| error.to_string())?;
         debug!("Backed up {size} bytes of {} in {path}", self.replica.name());
-        parts.counts.bytes.add(size);
+        deps.counts.bytes.add(size);
         self.next_number = chunk.series.number.saturating_add(1);
-        self.tip = Some(SeriesSummary::after(self.tip, &StoredChunk { chunk, size, modified: now }));
+        self.open_series =
+            Some(SeriesSummary::after(self.open_series, &StoredChunk { chunk, size, modified: now }));
         Ok(chunk.is_restore_point)
     }
 
     /// Finds the series to continue, and the obsolete chunks.
-    async fn check(&mut self, parts: &CompactedDependencies, now: Millis) -> Result<(), String> {
-        let bucket = parts.tiering.bucket();
+    async fn check(&mut self, deps: &CompactedDependencies, now: Millis) -> Result<(), String> {
+        let bucket = deps.tiering.bucket();
         let directory = directory(bucket.prefix(), self.replica.id());
         let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
         let all = find_series(&directory, &listed);
-        self.tip = None;
+        self.open_series = None;
         // A fenced owner may still write to its series, so each owner begins its own.
         let Some(newest) = all.last().filter(|series| series.id.generation == self.generation) else {
             return Ok(());
@@ -196,24 +200,24 @@ impl PartitionBackup {
         if self.corrupt == Some(newest.id) {
             return Ok(());
         }
-        if let Some(corruption) = self.find_corruption(parts, newest).await? {
+        if let Some(corruption) = self.find_corruption(deps, newest).await? {
             warn!(
                 "Rewriting the backup of {}, because {corruption}. Check the object store",
                 self.replica.name()
             );
-            parts.counts.errors.add(1);
+            deps.counts.errors.add(1);
             self.corrupt = Some(newest.id);
             return Ok(());
         }
-        self.tip = SeriesSummary::of(&newest.chain);
-        let mut obsolete = obsolete(&all, now, parts.replicas.config().remote.delete_grace_ms);
+        self.open_series = SeriesSummary::of(&newest.chain);
+        let mut obsolete = obsolete(&all, now, deps.replicas.config().remote.delete_grace_ms);
         for series in &all {
             // An old series that cannot be read must not stop the backup of new records.
             if obsolete.iter().any(|chunk| chunk.series == series.id)
                 && let Err(why) = check_format(bucket, self.replica.id(), series).await
             {
                 warn!("Cannot delete old chunks of the backup of {}: {why}", self.replica.name());
-                parts.counts.errors.add(1);
+                deps.counts.errors.add(1);
                 obsolete.retain(|chunk| chunk.series != series.id);
             }
         }
@@ -225,15 +229,15 @@ impl PartitionBackup {
     /// is corrupt or missing.
     async fn find_corruption(
         &mut self,
-        parts: &CompactedDependencies,
+        deps: &CompactedDependencies,
         series: &Series,
     ) -> Result<Option<String>, String> {
         if series.has_gap {
             return Ok(Some("one of its objects is missing".into()));
         }
-        self.turn = self.turn.wrapping_add(1);
-        let stored = &series.chain[self.turn % series.chain.len()];
-        let _memory = parts.tiering.bucket().reserve(stored.size.min(u32::MAX.into()) as usize).await;
-        Ok(download(parts.tiering.bucket(), self.replica.id(), stored).await?.err())
+        self.read_back_index = self.read_back_index.wrapping_add(1);
+        let stored = &series.chain[self.read_back_index % series.chain.len()];
+        let _memory = deps.tiering.bucket().reserve(stored.size.min(u32::MAX.into()) as usize).await;
+        Ok(download(deps.tiering.bucket(), self.replica.id(), stored).await?.err())
     }
 }

@@ -50,7 +50,7 @@ struct VerifiedBackup {
     /// Descriptions of corrupt or missing objects that cause a loss of records.
     corruption: Vec<String>,
     /// Objects that are left out for other reasons.
-    notes: Vec<String>,
+    skipped_objects: Vec<String>,
 }
 
 impl VerifiedBackup {
@@ -100,17 +100,21 @@ impl CompactedLogs {
     /// matching key format is not enough evidence: either the topic name must contain "offset", or one of the
     /// connectors must appear in Connect's configs.
     fn find_source_offsets(&mut self) {
-        let configured: BTreeSet<String> =
-            self.partitions.values().flat_map(|log| log.connectors.configured.iter().cloned()).collect();
-        for log in self.partitions.values_mut().filter(|log| !log.connectors.with_offsets.is_empty()) {
-            log.has_source_offsets = log.name.topic.to_ascii_lowercase().contains("offset")
-                || !log.connectors.with_offsets.is_disjoint(&configured);
+        let configured: BTreeSet<String> = self
+            .partitions
+            .values()
+            .flat_map(|backup| backup.connectors.configured.iter().cloned())
+            .collect();
+        for backup in self.partitions.values_mut().filter(|backup| !backup.connectors.with_offsets.is_empty())
+        {
+            backup.has_source_offsets = backup.name.topic.to_ascii_lowercase().contains("offset")
+                || !backup.connectors.with_offsets.is_disjoint(&configured);
         }
     }
 
     /// Returns the log start and the log end of each partition. Both are 0 without a backup.
     pub(crate) fn ranges(&self) -> impl Iterator<Item = (TopicPartitionId, Range<Offset>)> {
-        self.partitions.iter().map(|(id, log)| (*id, log.range()))
+        self.partitions.iter().map(|(id, backup)| (*id, backup.range()))
     }
 
     /// True if the topic is compacted, so that its records are restored from here.
@@ -120,13 +124,13 @@ impl CompactedLogs {
 
     /// True if Kafka Connect keeps the offsets of its sources in the topic.
     pub(crate) fn has_source_offsets(&self, topic: TopicId) -> bool {
-        self.of_topic(topic).any(|log| log.has_source_offsets)
+        self.of_topic(topic).any(|backup| backup.has_source_offsets)
     }
 
     /// Leaves out the records of a partition from `end` on. Their offsets are not reused for new records.
     pub(crate) fn truncate_at(&mut self, id: TopicPartitionId, end: Offset) {
-        if let Some(log) = self.partitions.get_mut(&id) {
-            log.truncate_at = (end < log.range().end).then_some(end);
+        if let Some(backup) = self.partitions.get_mut(&id) {
+            backup.truncate_at = (end < backup.range().end).then_some(end);
         }
     }
 
@@ -138,46 +142,46 @@ impl CompactedLogs {
 
     /// Returns the summary's line for each partition with records.
     pub(crate) fn lines(&self) -> Vec<String> {
-        let line = |log: &VerifiedBackup| {
-            let Range { start, end } = log.range();
-            format!("  {}: offsets {start} to {}, {} bytes, compacted", log.name, end - 1, log.bytes())
+        let line = |backup: &VerifiedBackup| {
+            let Range { start, end } = backup.range();
+            format!("  {}: offsets {start} to {}, {} bytes, compacted", backup.name, end - 1, backup.bytes())
         };
-        self.partitions.values().filter(|log| !log.range().is_empty()).map(line).collect()
+        self.partitions.values().filter(|backup| !backup.range().is_empty()).map(line).collect()
     }
 
     /// Returns the summary's lines about records and objects that are left out.
     pub(crate) fn losses(&self) -> Vec<String> {
         let mut losses = Vec::new();
-        for (id, log) in &self.partitions {
-            if !log.connectors.with_offsets.is_empty() && !self.has_source_offsets(id.topic) {
+        for (id, backup) in &self.partitions {
+            if !backup.connectors.with_offsets.is_empty() && !self.has_source_offsets(id.topic) {
                 losses.push(format!(
                     "older positions in {}, whose keys look like source offsets of unknown connectors. If \
                      they are, rewind these connectors",
-                    log.name
+                    backup.name
                 ));
             }
-            if log.chains.is_empty() {
-                losses.push(format!("records of the compacted partition {}, which has no backup", log.name));
+            if backup.chains.is_empty() {
+                losses
+                    .push(format!("records of the compacted partition {}, which has no backup", backup.name));
             }
-            losses.extend(
-                log.truncate_at.map(|truncate_at| {
-                    format!("source offsets in {} from offset {truncate_at} on", log.name)
-                }),
-            );
-            losses.extend(log.notes.iter().cloned());
+            losses.extend(backup.truncate_at.map(|truncate_at| {
+                format!("source offsets in {} from offset {truncate_at} on", backup.name)
+            }));
+            losses.extend(backup.skipped_objects.iter().cloned());
         }
         losses
     }
 
     /// True if a partition of the topic has a batch from before `time`, or more than `bytes`.
     pub(crate) fn exceeds(&self, topic: TopicId, time: Option<Millis>, bytes: Option<u64>) -> bool {
-        self.of_topic(topic).any(|log| {
-            (log.oldest.is_some() && log.oldest < time) || bytes.is_some_and(|bytes| log.bytes() > bytes)
+        self.of_topic(topic).any(|backup| {
+            (backup.oldest.is_some() && backup.oldest < time)
+                || bytes.is_some_and(|bytes| backup.bytes() > bytes)
         })
     }
 
     fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = &VerifiedBackup> {
         let from_first = self.partitions.range(TopicPartitionId { topic, partition: 0 }..);
-        from_first.take_while(move |(id, _)| id.topic == topic).map(|(_, log)| log)
+        from_first.take_while(move |(id, _)| id.topic == topic).map(|(_, backup)| backup)
     }
 }

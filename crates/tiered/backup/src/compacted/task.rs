@@ -25,7 +25,7 @@ const RETRY_MS: i64 = 5000;
 /// errors.
 const GRACE_MS: i64 = 30_000;
 /// Number of chunks that are deleted after one confirmation of the bucket's owner.
-pub(super) const DELETIONS: usize = 100;
+pub(super) const DELETE_BATCH_SIZE: usize = 100;
 
 /// The broker components that the backups of compacted topics depend on.
 pub struct CompactedDependencies {
@@ -41,11 +41,11 @@ pub struct CompactedDependencies {
 
 /// Starts the task that runs a round every `ottla.remote.backup.interval.ms`. Shutdown does not wait for the
 /// bucket.
-pub fn start_compacted(parts: CompactedDependencies) -> Task {
-    Task::start("compacted-backups", run(parts))
+pub fn start_compacted(deps: CompactedDependencies) -> Task {
+    Task::start("compacted-backups", run(deps))
 }
 
-type Leaders = HashMap<TopicPartitionId, PartitionBackup>;
+type PartitionBackups = HashMap<TopicPartitionId, PartitionBackup>;
 
 /// The result of a round.
 enum Outcome {
@@ -59,103 +59,107 @@ enum Outcome {
     Failed(String),
 }
 
-async fn run(parts: CompactedDependencies) {
-    let interval_ms = parts.replicas.config().remote.backup_interval_ms;
+async fn run(deps: CompactedDependencies) {
+    let interval_ms = deps.replicas.config().remote.backup_interval_ms;
     if interval_ms < 0 {
         return;
     }
-    let trouble = WarnEachMinute::default();
-    let mut leaders = Leaders::new();
+    let warning = WarnEachMinute::default();
+    let mut backups = PartitionBackups::new();
     let mut unused = UnusedBackupSweeper::default();
-    let mut owned_at = parts.clock.ticks();
+    let mut owned_at = deps.clock.ticks();
     loop {
-        let at = parts.clock.wall();
-        let mut next = parts.clock.ticks().plus(interval_ms);
-        let has_session = || parts.replicas.has_session();
-        let outcome = run_while(has_session, Box::pin(round(&parts, &mut leaders, next))).await;
+        let at = deps.clock.wall();
+        let mut next = deps.clock.ticks().plus(interval_ms);
+        let has_session = || deps.replicas.has_session();
+        let outcome = run_while(has_session, Box::pin(round(&deps, &mut backups, next))).await;
         let outcome = outcome.unwrap_or_else(|| {
             // Other brokers may lead by now, so the next round reads the bucket again.
-            leaders.clear();
+            backups.clear();
             Outcome::NotOwner
         });
         if !matches!(outcome, Outcome::NotOwner) {
-            owned_at = parts.clock.ticks();
+            owned_at = deps.clock.ticks();
         }
         match outcome {
-            Outcome::Complete => parts.counts.complete_at.set(at.0),
+            Outcome::Complete => deps.counts.complete_at.set(at.0),
             Outcome::Unfinished => {}
             Outcome::NotOwner => {
                 // A new cluster needs a moment to claim the bucket.
-                if parts.clock.ticks().since(owned_at) > interval_ms + GRACE_MS {
-                    parts.counts.errors.add(1);
+                if deps.clock.ticks().since(owned_at) > interval_ms + GRACE_MS {
+                    deps.counts.errors.add(1);
                 }
-                next = next.min(parts.clock.ticks().plus(RETRY_MS));
+                next = next.min(deps.clock.ticks().plus(RETRY_MS));
             }
             Outcome::Failed(why) => {
-                parts.counts.errors.add(1);
-                if trouble.warns(parts.clock.ticks()) {
+                deps.counts.errors.add(1);
+                if warning.warns(deps.clock.ticks()) {
                     warn!("Cannot back up the compacted partition {why}");
                 }
             }
         }
         let deletion = Box::pin(async {
-            delete_obsolete(&parts, &mut leaders, next).await.and(unused.sweep(&parts).await)
+            delete_obsolete(&deps, &mut backups, next).await.and(unused.sweep(&deps).await)
         });
         if let Some(Err(why)) = run_while(has_session, deletion).await {
             debug!("Cannot delete obsolete backups of compacted topics yet: {why}");
         }
-        tokio::time::sleep(millis(next.since(parts.clock.ticks()).max(1))).await;
+        tokio::time::sleep(millis(next.since(deps.clock.ticks()).max(1))).await;
     }
 }
 
-/// Updates `leaders` to the partitions that this broker now leads, and then brings their backups up to date.
+/// Updates `backups` to the partitions that this broker now leads, and then brings their backups up to date.
 /// `deadline` is monotonic.
-async fn round(parts: &CompactedDependencies, leaders: &mut Leaders, deadline: Millis) -> Outcome {
+async fn round(deps: &CompactedDependencies, backups: &mut PartitionBackups, deadline: Millis) -> Outcome {
     let mut led: Vec<Arc<Replica>> = Vec::new();
-    parts.replicas.each(|replica| {
+    deps.replicas.each(|replica| {
         if replica.view().is_leader && replica.is_backed_up() {
             led.push(Arc::clone(replica));
         }
     });
-    let mut before = std::mem::take(leaders);
+    let mut before = std::mem::take(backups);
     if led.is_empty() {
         return Outcome::Complete;
     }
-    if parts.replicas.image().topic(REMOTE_METADATA_TOPIC).is_none() {
-        parts.tiering.want_catalog();
+    if deps.replicas.image().topic(REMOTE_METADATA_TOPIC).is_none() {
+        deps.tiering.want_catalog();
         return Outcome::NotOwner;
     }
-    let Ok(generation) = parts.tiering.owner().confirm().await else { return Outcome::NotOwner };
+    let Ok(generation) = deps.tiering.owner().confirm().await else { return Outcome::NotOwner };
     for replica in led {
-        let known = before.remove(&replica.id()).filter(|leader| leader.is_current(&replica, generation));
-        let mut leader =
-            known.unwrap_or_else(|| PartitionBackup::new(replica, generation, parts.clock.wall()));
-        leader.begin_round();
-        leaders.insert(leader.replica.id(), leader);
+        let existing = before.remove(&replica.id()).filter(|backup| backup.is_current(&replica, generation));
+        let mut backup =
+            existing.unwrap_or_else(|| PartitionBackup::new(replica, generation, deps.clock.wall()));
+        backup.begin_round();
+        backups.insert(backup.replica.id(), backup);
     }
-    take_turns(parts, leaders, deadline).await
+    take_turns(deps, backups, deadline).await
 }
 
 /// Lets the partitions write one chunk at a time in round-robin order, so that a large partition does not
 /// delay the others. Each gets at least one turn.
-async fn take_turns(parts: &CompactedDependencies, leaders: &mut Leaders, deadline: Millis) -> Outcome {
-    let mut waiting: VecDeque<&mut PartitionBackup> = leaders.values_mut().collect();
+async fn take_turns(
+    deps: &CompactedDependencies,
+    backups: &mut PartitionBackups,
+    deadline: Millis,
+) -> Outcome {
+    let mut waiting: VecDeque<&mut PartitionBackup> = backups.values_mut().collect();
     let mut running = FuturesUnordered::new();
     let mut outcome = Outcome::Complete;
     let mut failure = None;
     loop {
         while running.len() < PARALLEL_CHUNKS
-            && let Some(leader) = waiting.pop_front()
+            && let Some(backup) = waiting.pop_front()
         {
-            running.push(async move { (leader.advance(parts).await, leader) });
+            running.push(async move { (backup.advance(deps).await, backup) });
         }
-        let Some((advanced, leader)) = running.next().await else {
+        let Some((advanced, backup)) = running.next().await else {
             return failure.map_or(outcome, Outcome::Failed);
         };
         match advanced {
             Ok(true) => {}
-            Ok(false) if parts.clock.ticks() < deadline => waiting.push_back(leader),
-            Err(why) if leader.leads() => failure = Some(format!("{}: {why}", leader.replica.name())),
+            Ok(false) if deps.clock.ticks() < deadline => waiting.push_back(backup),
+            Err(why) if backup.leads() => failure = Some(format!("{}: {why}", backup.replica.name())),
             Ok(false) | Err(_) => outcome = Outcome::Unfinished,
         }
     }
@@ -163,28 +167,28 @@ async fn take_turns(parts: &CompactedDependencies, leaders: &mut Leaders, deadli
 
 /// Deletes one batch of obsolete chunks, and then further batches until the monotonic `deadline`.
 async fn delete_obsolete(
-    parts: &CompactedDependencies,
-    leaders: &mut Leaders,
+    deps: &CompactedDependencies,
+    backups: &mut PartitionBackups,
     deadline: Millis,
 ) -> Result<(), String> {
-    let bucket = parts.tiering.bucket();
+    let bucket = deps.tiering.bucket();
     loop {
         let mut paths = Vec::new();
-        for (id, leader) in leaders.iter_mut() {
-            let count = leader.obsolete.len().min(DELETIONS - paths.len());
-            paths.extend(leader.obsolete.drain(..count).map(|chunk| chunk.path(bucket.prefix(), *id)));
+        for (id, backup) in backups.iter_mut() {
+            let count = backup.obsolete.len().min(DELETE_BATCH_SIZE - paths.len());
+            paths.extend(backup.obsolete.drain(..count).map(|chunk| chunk.path(bucket.prefix(), *id)));
         }
         if paths.is_empty() {
             return Ok(());
         }
-        parts.tiering.owner().confirm_deletions().await?;
+        deps.tiering.owner().confirm_deletions().await?;
         let names: Vec<&str> = paths.iter().map(String::as_str).collect();
         let mut deletions = Vec::new();
-        for some in names.chunks(names.len().div_ceil(PARALLEL_CHUNKS)) {
-            deletions.push(bucket.delete(some));
+        for batch in names.chunks(names.len().div_ceil(PARALLEL_CHUNKS)) {
+            deletions.push(bucket.delete(batch));
         }
         try_join_all(deletions).await.map_err(|error| error.to_string())?;
-        if parts.clock.ticks() >= deadline {
+        if deps.clock.ticks() >= deadline {
             return Ok(());
         }
     }

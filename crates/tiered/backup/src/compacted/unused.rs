@@ -14,7 +14,7 @@ use ottla_tiered_core::{
 use ottla_types::TopicPartitionId;
 use tracing::info;
 
-use super::{CompactedDependencies, find_series, leader::check_format, task::DELETIONS};
+use super::{CompactedDependencies, find_series, leader::check_format, task::DELETE_BATCH_SIZE};
 
 /// Number of rounds between two searches for unused backups.
 const SEARCH_ROUNDS: u64 = 32;
@@ -28,36 +28,36 @@ pub(super) struct UnusedBackupSweeper {
 
 impl UnusedBackupSweeper {
     /// Counts a round, and periodically deletes the unused backups of the partitions that this broker leads.
-    pub(super) async fn sweep(&mut self, parts: &CompactedDependencies) -> Result<(), String> {
-        let owner = parts.tiering.owner();
+    pub(super) async fn sweep(&mut self, deps: &CompactedDependencies) -> Result<(), String> {
+        let owner = deps.tiering.owner();
         self.rounds += 1;
         if !self.rounds.is_multiple_of(SEARCH_ROUNDS) || owner.generation().is_none() {
             return Ok(());
         }
-        let unused = find(parts).await?;
+        let unused = find(deps).await?;
         let grace =
-            GracePeriod { ms: parts.replicas.config().remote.delete_grace_ms, store_now: owner.store_now() };
-        for id in self.since.due(&Vec::from_iter(unused.keys().copied()), grace) {
-            delete(parts, id, &unused[&id]).await?;
+            GracePeriod { ms: deps.replicas.config().remote.delete_grace_ms, store_now: owner.store_now() };
+        for id in self.since.update(&Vec::from_iter(unused.keys().copied()), grace) {
+            delete(deps, id, &unused[&id]).await?;
         }
         Ok(())
     }
 }
 
 /// Returns the names of the objects of each unused backup.
-async fn find(parts: &CompactedDependencies) -> Result<HashMap<TopicPartitionId, Vec<String>>, String> {
-    let bucket = parts.tiering.bucket();
+async fn find(deps: &CompactedDependencies) -> Result<HashMap<TopicPartitionId, Vec<String>>, String> {
+    let bucket = deps.tiering.bucket();
     let prefix = all_compacted_prefix(bucket.prefix());
     let mut replicas = Vec::new();
     for name in bucket.list_directories(&prefix).await.map_err(|error| error.to_string())? {
         let id = name.strip_prefix(&prefix).and_then(|id| id.strip_suffix('/')?.parse().ok());
-        if let Some(topic) = id.and_then(|id| parts.replicas.topic_by_id(id)) {
+        if let Some(topic) = id.and_then(|id| deps.replicas.topic_by_id(id)) {
             replicas.extend(topic.replicas().filter(|it| it.view().is_leader && !it.is_backed_up()).cloned());
         }
     }
     let mut unused = HashMap::new();
     for replica in replicas {
-        unused.extend(unused_objects(parts, &replica).await?.map(|paths| (replica.id(), paths)));
+        unused.extend(unused_objects(deps, &replica).await?.map(|paths| (replica.id(), paths)));
     }
     Ok(unused)
 }
@@ -65,10 +65,10 @@ async fn find(parts: &CompactedDependencies) -> Result<HashMap<TopicPartitionId,
 /// Returns the objects of a partition's backup. Returns `None` if there are none, or if the log still
 /// contains some of the backed-up records.
 async fn unused_objects(
-    parts: &CompactedDependencies,
+    deps: &CompactedDependencies,
     replica: &Replica,
 ) -> Result<Option<Vec<String>>, String> {
-    let bucket = parts.tiering.bucket();
+    let bucket = deps.tiering.bucket();
     let directory = directory(bucket.prefix(), replica.id());
     let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
     let all = find_series(&directory, &listed);
@@ -81,11 +81,11 @@ async fn unused_objects(
     Ok(Some(unused))
 }
 
-async fn delete(parts: &CompactedDependencies, id: TopicPartitionId, paths: &[String]) -> Result<(), String> {
-    let bucket = parts.tiering.bucket();
-    for some in paths.chunks(DELETIONS) {
-        parts.tiering.owner().confirm_deletions().await?;
-        let names: Vec<&str> = some.iter().map(String::as_str).collect();
+async fn delete(deps: &CompactedDependencies, id: TopicPartitionId, paths: &[String]) -> Result<(), String> {
+    let bucket = deps.tiering.bucket();
+    for batch in paths.chunks(DELETE_BATCH_SIZE) {
+        deps.tiering.owner().confirm_deletions().await?;
+        let names: Vec<&str> = batch.iter().map(String::as_str).collect();
         bucket.delete(&names).await.map_err(|error| error.to_string())?;
     }
     info!("Deleted {}, because its topic is no longer compacted", directory(bucket.prefix(), id));

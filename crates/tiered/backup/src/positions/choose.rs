@@ -31,11 +31,11 @@ pub(super) struct Chooser<'a> {
     image: &'a Image,
     logs: &'a RestoredLogs,
     ends: &'a LogEndHistory,
-    cover: Coverage<'a>,
+    coverage: Coverage<'a>,
     /// The repartition topics of each group.
     repartitions: BTreeMap<&'a str, Vec<&'a Topic>>,
     /// The operator's choice.
-    asked: Option<OffsetChoice>,
+    operator_choice: Option<OffsetChoice>,
     chosen: Positions,
 }
 
@@ -46,7 +46,7 @@ impl<'a> Chooser<'a> {
         logs: &'a RestoredLogs,
         ends: &'a LogEndHistory,
         groups: &BTreeSet<Arc<str>>,
-        asked: Option<OffsetChoice>,
+        operator_choice: Option<OffsetChoice>,
     ) -> Self {
         let mut repartitions: BTreeMap<&str, Vec<&Topic>> = BTreeMap::new();
         for topic in image.topics.iter() {
@@ -54,9 +54,9 @@ impl<'a> Chooser<'a> {
                 repartitions.entry(group).or_default().push(topic);
             }
         }
-        let cover = ends.cover(&logs.iter().map(|(id, log)| (*id, log.complete_until)).collect());
-        let chosen = Positions { choice: asked.unwrap_or_default(), ..Positions::default() };
-        Self { image, logs, ends, cover, repartitions, asked, chosen }
+        let coverage = ends.coverage_for(&logs.iter().map(|(id, log)| (*id, log.complete_until)).collect());
+        let chosen = Positions { choice: operator_choice.unwrap_or_default(), ..Positions::default() };
+        Self { image, logs, ends, coverage, repartitions, operator_choice, chosen }
     }
 
     /// Chooses the positions of the groups in the newest object of a history.
@@ -76,8 +76,8 @@ impl<'a> Chooser<'a> {
                 // group in the meantime.
                 let all = since_chosen.iter().map(|(_, groups)| position(groups, id, partition));
                 let lowest = all.min_by_key(|one| one.map(|one| one.offset)).flatten();
-                let restored = self.fit(partition, lowest);
-                let last = self.fit(partition, newest.positions.get(&partition));
+                let restored = self.clamp_to_log(partition, lowest);
+                let last = self.clamp_to_log(partition, newest.positions.get(&partition));
                 if last.offset > restored.offset {
                     let repeats = self.chosen.repeats.entry(id.clone()).or_default();
                     *repeats = repeats.saturating_add(last.offset - restored.offset);
@@ -102,12 +102,13 @@ impl<'a> Chooser<'a> {
     /// therefore go back to positions whose output to those topics it had already consumed. A record can pass
     /// through each repartition topic once, so this step is repeated once per topic.
     fn newest_safe(&self, group: &str, history: &History) -> Option<usize> {
-        let mut index = history.iter().position(|(name, _)| self.cover.has(*name))?;
+        let mut index = history.iter().position(|(name, _)| self.coverage.covers(*name))?;
         let topics = self.repartitions.get(group).map_or(&[][..], Vec::as_slice);
         for _ in topics {
             let processed = |id| (id, position(&history[index].1, group, id).map_or(0, |one| one.offset));
-            let cover = self.ends.cover(&topics.iter().flat_map(|topic| ids(topic)).map(processed).collect());
-            index += history[index..].iter().position(|(name, _)| cover.has(*name))?;
+            let coverage =
+                self.ends.coverage_for(&topics.iter().flat_map(|topic| ids(topic)).map(processed).collect());
+            index += history[index..].iter().position(|(name, _)| coverage.covers(*name))?;
         }
         Some(index)
     }
@@ -131,7 +132,7 @@ impl<'a> Chooser<'a> {
 
     /// Clamps a position to the restored log, because a consumer whose offset is out of range may reset to
     /// the end.
-    fn fit(&self, partition: TopicPartitionId, position: Option<&Position>) -> Position {
+    fn clamp_to_log(&self, partition: TopicPartitionId, position: Option<&Position>) -> Position {
         let log = self.log(partition);
         match position {
             Some(position) if position.offset > log.end => Position::at(log.end),
@@ -146,7 +147,7 @@ impl<'a> Chooser<'a> {
 
     /// Chooses the ends of the logs with Connect's source offsets, from the objects of all brokers.
     pub(super) fn add_sources(&mut self, history: &[(BackupObjectName, Offsets)]) {
-        let covered: Vec<_> = history.iter().filter(|(name, _)| self.cover.has(*name)).collect();
+        let covered: Vec<_> = history.iter().filter(|(name, _)| self.coverage.covers(*name)).collect();
         for (id, log) in self.logs.iter().filter(|(_, log)| log.has_source_offsets) {
             let end = match self.chosen.choice {
                 OffsetChoice::Earliest => None,
@@ -168,13 +169,13 @@ impl<'a> Chooser<'a> {
     /// Returns the positions. Fails if an application might skip input and the operator has not passed
     /// `--offsets`.
     pub(super) fn finish(mut self) -> Result<Positions, String> {
-        self.chosen.limited_by = self.cover.limited_by.map(|id| self.name_of(id));
+        self.chosen.limited_by = self.coverage.limited_by.map(|id| self.name_of(id));
         let of_groups = self.chosen.groups.values().flat_map(|group| &group.positions);
         let mut all = of_groups.map(|(id, one)| (id, &one.offset)).chain(&self.chosen.source_ends);
         if all.any(|(id, offset)| *offset > self.log(*id).start) {
-            self.chosen.topics_without_backup = self.outside();
+            self.chosen.topics_without_backup = self.topics_without_backup();
         }
-        if self.asked.is_none() && !self.chosen.topics_without_backup.is_empty() {
+        if self.operator_choice.is_none() && !self.chosen.topics_without_backup.is_empty() {
             return Err(self.chosen.refusal());
         }
         Ok(self.chosen)
@@ -182,7 +183,7 @@ impl<'a> Chooser<'a> {
 
     /// Returns the names of the topics whose records are all lost, and which could have been the output of
     /// any group.
-    fn outside(&self) -> BTreeSet<String> {
+    fn topics_without_backup(&self) -> BTreeSet<String> {
         let repartitions = self.repartitions.values().flatten().map(|topic| topic.id);
         let harmless: BTreeSet<TopicId> = self.logs.keys().map(|id| id.topic).chain(repartitions).collect();
         let name = |id: &TopicId| match self.image.topic_by_id(*id) {

@@ -28,23 +28,23 @@ const MANY_POSITIONS: usize = 500;
 
 /// Returns the entries of [`BackupSection::Offsets`], or `None` if a coordinator does not respond.
 pub(crate) async fn collect_groups(
-    parts: &BackupDependencies,
+    deps: &BackupDependencies,
     shard: i32,
 ) -> Result<Option<Vec<Bytes>>, String> {
-    let Ok(Some(groups)) = timeout(TIMEOUT, groups(parts, shard)).await else { return Ok(None) };
+    let Ok(Some(groups)) = timeout(TIMEOUT, groups(deps, shard)).await else { return Ok(None) };
     let count: usize = groups.values().map(|group| group.positions.len()).sum();
     // The topic ids come from an earlier image. Encoding with the current one drops any topic that was
     // recreated during the collection.
-    block_in_place_if(count > MANY_POSITIONS, || snapshot::encode(&groups, &parts.replicas.image())).map(Some)
+    block_in_place_if(count > MANY_POSITIONS, || snapshot::encode(&groups, &deps.replicas.image())).map(Some)
 }
 
-async fn groups(parts: &BackupDependencies, shard: i32) -> Option<Snapshot> {
-    let image = parts.replicas.image();
+async fn groups(deps: &BackupDependencies, shard: i32) -> Option<Snapshot> {
+    let image = deps.replicas.image();
     let mut snapshot = Snapshot::new();
-    for listed in parts.groups.submit_to(shard, ListGroups::default()).outcome().await.ok()? {
+    for listed in deps.groups.submit_to(shard, ListGroups::default()).outcome().await.ok()? {
         let group = match listed.group_type {
-            GroupType::Share => share_starts(parts, shard, &listed.group_id).await?,
-            _ => committed(parts, shard, listed.group_id.clone(), &image).await?,
+            GroupType::Share => share_starts(deps, shard, &listed.group_id).await?,
+            _ => committed(deps, shard, listed.group_id.clone(), &image).await?,
         };
         snapshot.insert(listed.group_id, group);
         ottla_service::yield_now().await;
@@ -53,13 +53,13 @@ async fn groups(parts: &BackupDependencies, shard: i32) -> Option<Snapshot> {
 }
 
 async fn committed(
-    parts: &BackupDependencies,
+    deps: &BackupDependencies,
     shard: i32,
     group_id: Arc<str>,
     image: &Image,
 ) -> Option<Group> {
     let mut group = Group::default();
-    for fetched in parts.groups.submit_to(shard, FetchBackupOffsets(group_id)).outcome().await.ok()?.topics {
+    for fetched in deps.groups.submit_to(shard, FetchBackupOffsets(group_id)).outcome().await.ok()?.topics {
         let Some(topic) = image.topic(&fetched.name) else { continue };
         for one in fetched.partitions {
             let position =
@@ -71,23 +71,23 @@ async fn committed(
 }
 
 /// Returns the start offsets of a share group's partitions, or `None` if a coordinator fails.
-async fn share_starts(parts: &BackupDependencies, shard: i32, id: &Arc<str>) -> Option<Group> {
-    let mut starting = parts.groups.first_commits().starting(id);
-    let image = parts.replicas.image();
+async fn share_starts(deps: &BackupDependencies, shard: i32, id: &Arc<str>) -> Option<Group> {
+    let mut starting = deps.groups.first_commits().new_partitions(id);
+    let image = deps.replicas.image();
     starting.retain(|partition| image.topic_by_id(partition.topic).is_some());
     let mut keys: Vec<_> =
         starting.into_iter().map(|partition| ShareKey { group: id.clone(), partition }).collect();
     for (topic, state) in
-        parts.groups.submit_to(shard, InitializedPartitions(id.clone())).outcome().await.ok()?
+        deps.groups.submit_to(shard, InitializedPartitions(id.clone())).outcome().await.ok()?
     {
         for partition in state.partitions {
             keys.push(ShareKey { group: id.clone(), partition: TopicPartitionId { topic, partition } });
         }
     }
     let mut group = Group { is_share: true, ..Group::default() };
-    for some in keys.chunks(PARALLEL_SUMMARIES) {
-        let asked: Vec<_> = some.iter().map(|key| parts.share_states.summary(key)).collect();
-        for (summary, key) in join_all(asked).await.into_iter().zip(some) {
+    for batch in keys.chunks(PARALLEL_SUMMARIES) {
+        let summaries: Vec<_> = batch.iter().map(|key| deps.share_states.summary(key)).collect();
+        for (summary, key) in join_all(summaries).await.into_iter().zip(batch) {
             group.positions.insert(key.partition, Position::at(summary.ok()?.start));
         }
     }
@@ -95,10 +95,10 @@ async fn share_starts(parts: &BackupDependencies, shard: i32, id: &Arc<str>) -> 
 }
 
 /// Returns the entries of [`BackupSection::Sources`]. `None` if this broker leads no compacted partition.
-pub(crate) fn collect_sources(parts: &BackupDependencies) -> Option<Vec<Bytes>> {
+pub(crate) fn collect_sources(deps: &BackupDependencies) -> Option<Vec<Bytes>> {
     let mut stable = Offsets::new();
     block_in_place(|| {
-        parts.replicas.each(|replica| {
+        deps.replicas.each(|replica| {
             let view = replica.view();
             if view.is_leader && replica.settings().cleanup_compact && is_for_clients(&replica.name().topic) {
                 stable.insert(replica.id(), view.last_stable_offset);
@@ -108,28 +108,28 @@ pub(crate) fn collect_sources(parts: &BackupDependencies) -> Option<Vec<Bytes>> 
     })
 }
 
-/// Returns the entries of [`BackupSection::Ends`]. The objects in `known` must already exist. Returns `None`
-/// if no controller confirms that this broker's metadata is current, because a stale leader would record end
-/// offsets that are too low.
+/// Returns the entries of [`BackupSection::Ends`]. The objects in `existing_objects` must already exist.
+/// Returns `None` if no controller confirms that this broker's metadata is current, because a stale leader
+/// would record end offsets that are too low.
 pub(crate) async fn collect_ends(
-    parts: &BackupDependencies,
-    known: &[BackupObjectName],
+    deps: &BackupDependencies,
+    existing_objects: &[BackupObjectName],
 ) -> Option<Vec<Bytes>> {
-    if !timeout(TIMEOUT, parts.controller.catch_up()).await.unwrap_or(false) {
+    if !timeout(TIMEOUT, deps.controller.catch_up()).await.unwrap_or(false) {
         return None;
     }
     Some(block_in_place(|| {
         let mut ends = LogEnds::default();
-        for name in known
+        for name in existing_objects
             .iter()
-            .filter(|name| matches!(name.part, BackupSection::Offsets(_) | BackupSection::Sources(_)))
+            .filter(|name| matches!(name.section, BackupSection::Offsets(_) | BackupSection::Sources(_)))
         {
-            let newest = ends.after.entry(name.part).or_insert(*name);
+            let newest = ends.after.entry(name.section).or_insert(*name);
             *newest = (*name).max(*newest);
         }
         ends.topics
-            .extend(parts.replicas.image().topics.iter().map(|topic| (topic.id, topic.partition_count())));
-        parts.replicas.each(|replica| {
+            .extend(deps.replicas.image().topics.iter().map(|topic| (topic.id, topic.partition_count())));
+        deps.replicas.each(|replica| {
             let view = replica.view();
             if view.is_leader && is_for_clients(&replica.name().topic) {
                 ends.end_offsets.insert(replica.id(), view.log_end);

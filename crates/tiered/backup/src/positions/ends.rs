@@ -46,21 +46,21 @@ impl LogEnds {
         }
         for name in names {
             let name = BackupObjectName::parse(std::str::from_utf8(name).ok()?)?;
-            ends.after.insert(name.part, name);
+            ends.after.insert(name.section, name);
         }
         Some(ends)
     }
 
     /// Returns the end offset of a partition, which is 0 if it did not exist yet. Returns `None` if the
     /// broker did not lead it.
-    fn of(&self, id: TopicPartitionId) -> Option<Offset> {
+    fn end_offset_of(&self, id: TopicPartitionId) -> Option<Offset> {
         let exists = self.topics.get(&id.topic).is_some_and(|count| id.partition < *count);
         self.end_offsets.get(&id).copied().or((!exists).then_some(0))
     }
 
     /// Returns a sort key that grows with each new object in `after`. It orders the entries of different
     /// brokers.
-    fn progress(&self) -> (usize, i64, i128) {
+    fn sort_key(&self) -> (usize, i64, i128) {
         let epochs = self.after.values().map(|name| i64::from(name.epoch)).sum();
         (self.after.len(), epochs, self.after.values().map(|name| i128::from(name.at.0)).sum())
     }
@@ -102,16 +102,17 @@ pub(super) struct Coverage<'a> {
 
 impl LogEndHistory {
     pub(super) fn new(mut all: Vec<LogEnds>) -> Self {
-        all.sort_by_cached_key(LogEnds::progress);
+        all.sort_by_cached_key(LogEnds::sort_key);
         Self(all)
     }
 
     /// Returns the set of objects whose positions can only have produced output below `limits` in these
     /// partitions.
-    pub(super) fn cover(&self, limits: &Offsets) -> Coverage<'_> {
+    pub(super) fn coverage_for(&self, limits: &Offsets) -> Coverage<'_> {
         let mut by_proof = BTreeMap::new();
         for (id, limit) in limits {
-            let proof = self.0.iter().rposition(|ends| ends.of(*id).is_some_and(|end| end <= *limit));
+            let proof =
+                self.0.iter().rposition(|ends| ends.end_offset_of(*id).is_some_and(|end| end <= *limit));
             by_proof.insert(proof, *id);
         }
         let proofs = by_proof.keys().map(|proof| proof.map(|index| &self.0[index])).collect();
@@ -135,8 +136,8 @@ impl LogEndHistory {
 
 impl Coverage<'_> {
     /// True if the positions in this object are covered.
-    pub(super) fn has(&self, name: BackupObjectName) -> bool {
-        let is_later = |ends: &LogEnds| ends.after.get(&name.part).is_some_and(|listed| name <= *listed);
+    pub(super) fn covers(&self, name: BackupObjectName) -> bool {
+        let is_later = |ends: &LogEnds| ends.after.get(&name.section).is_some_and(|listed| name <= *listed);
         self.proofs.iter().all(|proof| proof.is_some_and(is_later))
     }
 }

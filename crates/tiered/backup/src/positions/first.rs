@@ -23,7 +23,7 @@ impl Positions {
         node: NodeId,
         at: Millis,
     ) -> Result<Vec<(BackupObjectName, Vec<Bytes>)>, String> {
-        let name = |part| BackupObjectName { part, epoch: 0, at };
+        let name = |section| BackupObjectName { section, epoch: 0, at };
         let count = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
         let mut shards = vec![Snapshot::new(); count as usize];
         for (id, group) in &self.groups {
@@ -34,7 +34,7 @@ impl Positions {
             objects.push((name(BackupSection::Offsets(shard)), snapshot::encode(groups, image)?));
         }
         let ends = LogEnds {
-            after: objects.iter().map(|(name, _)| (name.part, *name)).collect(),
+            after: objects.iter().map(|(name, _)| (name.section, *name)).collect(),
             end_offsets: logs.iter().map(|(id, log)| (*id, log.complete_until)).collect(),
             ..LogEnds::default()
         };

@@ -51,8 +51,8 @@ impl BackupObjects<'_> {
         let shards: Vec<BackupSection> = (0..shards).map(BackupSection::Offsets).collect();
         // The chooser first needs the ids of all groups, to assign the repartition topics to them.
         let mut groups = BTreeSet::new();
-        for some in shards.chunks(PARALLEL_READS) {
-            let newest = try_join_all(some.iter().map(|shard| self.newest_groups(*shard))).await?;
+        for batch in shards.chunks(PARALLEL_READS) {
+            let newest = try_join_all(batch.iter().map(|shard| self.newest_groups(*shard))).await?;
             groups.extend(newest.into_iter().flat_map(Snapshot::into_keys));
         }
 
@@ -62,7 +62,7 @@ impl BackupObjects<'_> {
             let history = self.read(&|part| part == shard, snapshot::decode, &mut corrupt).await?;
             if history.is_empty() {
                 missing += 1;
-                let names = self.names.iter().filter(|name| name.part == shard);
+                let names = self.names.iter().filter(|name| name.section == shard);
                 corruption.extend(names.filter_map(|name| corrupt.remove(name)));
             }
             chooser.add_groups(&history);
@@ -108,8 +108,8 @@ impl BackupObjects<'_> {
         corrupt: &mut CorruptObjects,
     ) -> Result<Vec<(BackupObjectName, T)>, String> {
         let mut intact = Vec::new();
-        for some in self.newest_first(is_wanted).chunks(PARALLEL_READS) {
-            for (name, object) in some.iter().zip(join_all(some.iter().map(|name| self.get(*name))).await) {
+        for batch in self.newest_first(is_wanted).chunks(PARALLEL_READS) {
+            for (name, object) in batch.iter().zip(join_all(batch.iter().map(|name| self.get(*name))).await) {
                 let Some(entries) = object? else { continue };
                 match entries
                     .and_then(|entries| decode(&entries).ok_or_else(|| "an entry is malformed".into()))
@@ -124,7 +124,7 @@ impl BackupObjects<'_> {
 
     fn newest_first(&self, is_wanted: &dyn Fn(BackupSection) -> bool) -> Vec<BackupObjectName> {
         let names: BTreeSet<BackupObjectName> =
-            self.names.iter().copied().filter(|name| is_wanted(name.part)).collect();
+            self.names.iter().copied().filter(|name| is_wanted(name.section)).collect();
         names.into_iter().rev().collect()
     }
 

@@ -24,26 +24,30 @@ impl Positions {
     /// Returns the records of `__consumer_offsets` and `__share_group_state`. Offset retention restarts at
     /// `now`, so that no offset expires before its group has reconnected.
     pub(crate) fn records(&self, image: &Image, now: Millis) -> Result<Vec<PartitionedRecord>, RecordError> {
-        let mut placed = Vec::new();
-        let mut place = |topic: &str, coordinator_key: &str, (key, value)| {
+        let mut partitioned = Vec::new();
+        let mut add_record = |topic: &str, coordinator_key: &str, (key, value)| {
             let Some(topic) = image.topic(topic).filter(|topic| topic.partition_count() > 0) else { return };
             let partition = partition_for_key(coordinator_key, topic.partition_count());
-            placed.push((TopicPartitionId { topic: topic.id, partition }, key, value));
+            partitioned.push((TopicPartitionId { topic: topic.id, partition }, key, value));
         };
         for (id, group) in &self.groups {
             let records =
                 if group.is_share { share_group(id, group, image) } else { group.commits(id, image, now) };
             for record in records {
-                place(OFFSETS_TOPIC, id, record.encode()?);
+                add_record(OFFSETS_TOPIC, id, record.encode()?);
             }
         }
         for (id, group) in self.groups.iter().filter(|(_, group)| group.is_share) {
             for (partition, position) in &group.positions {
                 let key = ShareKey { group: id.clone(), partition: *partition };
-                place(SHARE_STATE_TOPIC, &key.to_string(), share_state(key, position.offset, now).encode()?);
+                add_record(
+                    SHARE_STATE_TOPIC,
+                    &key.to_string(),
+                    share_state(key, position.offset, now).encode()?,
+                );
             }
         }
-        Ok(placed)
+        Ok(partitioned)
     }
 }
 

@@ -24,7 +24,10 @@ impl Positions {
             );
         }
         if !self.topics_without_backup.is_empty() {
-            lines.push(format!("  applications do not repeat their output in: {}", self.outside_names()));
+            lines.push(format!(
+                "  applications do not repeat their output in: {}",
+                self.names_without_backup()
+            ));
         }
         lines
     }
@@ -37,11 +40,11 @@ impl Positions {
              --offsets earliest   at the log starts, so applications write all output again\n  \
              --offsets covered    early enough to repeat the lost output in tiered and compacted topics\n  \
              --offsets newest     at their last commits, so lost output stays lost",
-            self.outside_names()
+            self.names_without_backup()
         )
     }
 
-    fn outside_names(&self) -> String {
+    fn names_without_backup(&self) -> String {
         self.topics_without_backup.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
     }
 }

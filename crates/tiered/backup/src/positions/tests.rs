@@ -43,8 +43,8 @@ impl Cluster {
     /// Adds a round of the backup. Topics without an end do not exist yet.
     fn round(mut self, committed: &[Offset], ends: &[Offset]) -> Self {
         let at = Millis(self.ends.len() as i64);
-        let names = [BackupSection::Offsets(0), BackupSection::Sources(1)].map(|part| BackupObjectName {
-            part,
+        let names = [BackupSection::Offsets(0), BackupSection::Sources(1)].map(|section| BackupObjectName {
+            section,
             epoch: 0,
             at,
         });
@@ -53,7 +53,7 @@ impl Cluster {
         let end_offsets = by_topic(ends);
         self.sources.push((names[1], end_offsets.clone()));
         let topics = end_offsets.keys().map(|id| (id.topic, 1)).collect();
-        self.ends.push(LogEnds { after: names.map(|name| (name.part, name)).into(), topics, end_offsets });
+        self.ends.push(LogEnds { after: names.map(|name| (name.section, name)).into(), topics, end_offsets });
         self
     }
 

@@ -17,7 +17,7 @@ use ottla_tiered_core::{
 use ottla_tiered_manager::owner::read_claims;
 use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicId};
 
-use super::{show_time, topics};
+use super::{format_time, topics};
 use crate::{
     ceilings::{self, ceiling::Ceiling},
     contents::{self, LogStarts, Settings},
@@ -69,34 +69,34 @@ impl Backup {
         let history = claims.history_of(from);
         let mut incarnations = history.incarnations().to_vec();
         let mut corruption = Vec::new();
-        let mut found = None;
+        let mut chosen = None;
         for life in &incarnations {
-            if found.is_none()
+            if chosen.is_none()
                 && let Some(names) = all.remove(life)
             {
-                found = Self::read_metadata(bucket, *life, names, &mut corruption).await?;
+                chosen = Self::read_metadata(bucket, *life, names, &mut corruption).await?;
             }
         }
-        let mut found =
-            found.or_else(|| Self::from_descriptions(descriptions, &incarnations, catalog_partitions));
+        let mut chosen =
+            chosen.or_else(|| Self::from_descriptions(descriptions, &incarnations, catalog_partitions));
         if from.is_none() {
             // Read the other backups too, because the operator must choose if one is of an unrelated cluster.
             let mut others = Vec::new();
             for (incarnation, names) in all {
                 let mut ignored = Vec::new();
-                let corruption = if found.is_some() { &mut ignored } else { &mut corruption };
+                let corruption = if chosen.is_some() { &mut ignored } else { &mut corruption };
                 others.extend(Self::read_metadata(bucket, incarnation, names, corruption).await?);
             }
-            found = choose(found, others)?;
+            chosen = choose(chosen, others)?;
         }
-        let found = found.ok_or_else(|| no_backup(bucket, &corruption))?;
-        let id = found.incarnation;
+        let chosen = chosen.ok_or_else(|| no_backup(bucket, &corruption))?;
+        let id = chosen.incarnation;
         if !incarnations.contains(&id) && claims.of(id).is_some() {
             return Err(format!("the bucket's owner has no backup. For an earlier cluster, add --from {id}"));
         }
         incarnations.push(id);
         let ceilings = ceilings::list(bucket).await?;
-        let mut backup = Self { history, ceilings, incarnations, corruption, ..found };
+        let mut backup = Self { history, ceilings, incarnations, corruption, ..chosen };
         backup.read_parts_of_brokers(bucket).await?;
         backup.read_guards(bucket).await?;
         Ok(backup)
@@ -118,7 +118,7 @@ impl Backup {
                     if !is_newest {
                         corruption.append(&mut problems);
                         corruption
-                            .push(format!("topics, configs and ACLs fall back to {}", show_time(name.at)));
+                            .push(format!("topics, configs and ACLs fall back to {}", format_time(name.at)));
                     }
                     return Ok(Some(Self { names, source: Some(name), valid_until: name.at, ..backup }));
                 }
@@ -138,14 +138,16 @@ impl Backup {
         Ok(Self { incarnation, cluster_id, image, settings, ..Self::default() })
     }
 
-    /// Builds a minimal backup from the newest topic description that one of the incarnations `lives` has
-    /// written.
+    /// Builds a minimal backup from the newest topic description that one of the incarnations `incarnations`
+    /// has written.
     fn from_descriptions(
         all: &[TopicDescription],
-        lives: &[TopicId],
+        incarnations: &[TopicId],
         catalog_partitions: i32,
     ) -> Option<Self> {
-        let at = |one: &&TopicDescription| topics::moment(lives, one.incarnation, one.metadata_offset);
+        let at = |one: &&TopicDescription| {
+            topics::metadata_position(incarnations, one.incarnation, one.metadata_offset)
+        };
         let newest = all.iter().filter(|one| at(one).is_some()).max_by_key(at)?;
         Some(Self {
             incarnation: newest.incarnation,
@@ -161,16 +163,16 @@ impl Backup {
     async fn read_parts_of_brokers(&mut self, bucket: &Bucket) -> Result<(), String> {
         let mut done = BTreeSet::new();
         for name in self.names.clone().into_iter().rev() {
-            if !matches!(name.part, BackupSection::Starts(_) | BackupSection::Valid(_))
-                || done.contains(&name.part)
+            if !matches!(name.section, BackupSection::Starts(_) | BackupSection::Valid(_))
+                || done.contains(&name.section)
             {
                 continue;
             }
             let (path, entries) = get(bucket, self.incarnation, name).await?;
             match entries.and_then(|entries| self.add(name, &entries)) {
-                Ok(()) => _ = done.insert(name.part),
+                Ok(()) => _ = done.insert(name.section),
                 // This object only affects a timestamp in the summary.
-                Err(_) if matches!(name.part, BackupSection::Valid(_)) => {}
+                Err(_) if matches!(name.section, BackupSection::Valid(_)) => {}
                 Err(why) => {
                     self.corruption.push(format!("{path} is corrupt: {why}. Deleted records may return"))
                 }
@@ -185,7 +187,7 @@ impl Backup {
         let partitions = self.image.topics.iter().flat_map(|topic| topic.partitions.iter());
         let brokers: BTreeSet<_> = partitions.flat_map(|one| one.replicas.iter().copied()).collect();
         for broker in brokers {
-            let Some(name) = self.names.iter().rfind(|name| name.part == BackupSection::Settings(broker))
+            let Some(name) = self.names.iter().rfind(|name| name.section == BackupSection::Settings(broker))
             else {
                 continue;
             };
@@ -200,7 +202,7 @@ impl Backup {
 
     /// Merges one broker's object: its log starts, or its confirmation that the metadata was still current.
     fn add(&mut self, name: BackupObjectName, entries: &[Bytes]) -> Result<(), String> {
-        if matches!(name.part, BackupSection::Starts(_)) {
+        if matches!(name.section, BackupSection::Starts(_)) {
             for (id, remote) in contents::decode_starts(entries)? {
                 contents::raise(&mut self.starts, id, remote);
             }
@@ -233,7 +235,7 @@ fn incarnations<'a>(
     for (incarnation, name) in paths.filter_map(parse) {
         incarnations.entry(incarnation).or_default().push(name);
     }
-    incarnations.retain(|_, names| names.iter().any(|name| name.part.is_metadata()));
+    incarnations.retain(|_, names| names.iter().any(|name| name.section.is_metadata()));
     incarnations.values_mut().for_each(|names| names.sort());
     incarnations
 }
@@ -242,8 +244,8 @@ fn incarnations<'a>(
 /// of its part.
 pub(super) fn metadata_candidates(names: &[BackupObjectName]) -> Vec<(BackupObjectName, bool)> {
     let is_newest =
-        |name: &BackupObjectName| names.iter().all(|other| other.part != name.part || other <= name);
-    let metadata = names.iter().filter(|name| name.part.is_metadata());
+        |name: &BackupObjectName| names.iter().all(|other| other.section != name.section || other <= name);
+    let metadata = names.iter().filter(|name| name.section.is_metadata());
     let mut candidates: Vec<_> = metadata.map(|name| (*name, is_newest(name))).collect();
     candidates.sort_by_key(|(name, is_newest)| std::cmp::Reverse((*is_newest, name.epoch, name.at)));
     candidates
@@ -260,7 +262,7 @@ pub(super) fn choose(of_owner: Option<Backup>, mut others: Vec<Backup>) -> Resul
     let mut lines = vec!["the bucket has backups of several clusters. Choose one:".to_owned()];
     for Backup { incarnation, cluster_id, image, names, .. } in of_owner.iter().chain(&others) {
         let topics = image.topics.len();
-        let time = names.iter().map(|name| name.at).max().map_or_else(|| "never".to_owned(), show_time);
+        let time = names.iter().map(|name| name.at).max().map_or_else(|| "never".to_owned(), format_time);
         lines.push(format!(
             "  --from {incarnation}   cluster {cluster_id}, {topics} topics, last written {time}"
         ));

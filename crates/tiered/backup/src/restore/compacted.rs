@@ -18,7 +18,8 @@ impl Plan {
         let all = self.backup.image.topics.iter().map(|topic| &**topic);
         let topics: Vec<&Topic> =
             all.filter(|topic| is_backed_up(&topic.name, &self.config_of(topic))).collect();
-        self.logs = CompactedLogs::read(bucket, &self.backup.history, &topics, &mut self.corruption).await?;
+        self.compacted_logs =
+            CompactedLogs::read(bucket, &self.backup.history, &topics, &mut self.corruption).await?;
 
         let listed = bucket.list_directories(&all_compacted_prefix(prefix)).await;
         let mut others = BTreeSet::from_iter(listed.map_err(|error| error.to_string())?);
@@ -36,12 +37,12 @@ impl Plan {
         let line = |topic: &Topic| {
             let limits = self.retention_of(topic);
             let time = (limits.ms >= 0).then(|| now.plus(-limits.ms));
-            self.logs.exceeds(topic.id, time, u64::try_from(limits.bytes).ok()).then(|| {
+            self.compacted_logs.exceeds(topic.id, time, u64::try_from(limits.bytes).ok()).then(|| {
                 let by = format!("retention.ms={}, retention.bytes={}", limits.ms, limits.bytes);
                 format!("  old records of the compacted topic {}, with their segments ({by})", topic.name)
             })
         };
-        let compacted = self.topics().into_iter().filter(|topic| self.logs.has_topic(topic.id));
+        let compacted = self.topics().into_iter().filter(|topic| self.compacted_logs.has_topic(topic.id));
         compacted.filter_map(|topic| line(topic)).collect()
     }
 }

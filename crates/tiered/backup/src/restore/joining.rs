@@ -26,9 +26,9 @@ pub fn risks_of_joining<'a>(
         if !is_restored && !is_restore_test(cluster_id) {
             return Ok(None);
         }
-        let described = TopicDescriptions::read(bucket).await?;
+        let descriptions = TopicDescriptions::read(bucket).await?;
         let partitions = config.remote.metadata_partitions;
-        let backup = Backup::read(bucket, Some(owner.incarnation), &described.intact, partitions).await?;
+        let backup = Backup::read(bucket, Some(owner.incarnation), &descriptions.intact, partitions).await?;
         let config = config.with_dynamic_configs(backup.image.configs.broker_default(), &Overrides::new());
         Ok(Some(guards::weakened(&backup.guards, &config)))
     })
@@ -42,7 +42,7 @@ pub fn risks_of_starting(image: &Image, config: &BrokerConfig) -> Vec<String> {
     let config =
         config.with_dynamic_configs(image.configs.broker_default(), image.configs.broker(config.node_id));
     match stored_guards(image.configs.broker_default()) {
-        Ok(noted) => guards::weakened(noted.as_slice(), &config),
+        Ok(stored) => guards::weakened(stored.as_slice(), &config),
         Err(unreadable) => vec![unreadable.into()],
     }
 }

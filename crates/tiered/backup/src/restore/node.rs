@@ -56,7 +56,7 @@ pub struct Target {
 struct PlacedPartition<'a> {
     topic: &'a Topic,
     /// The id in the backup.
-    old: TopicPartitionId,
+    old_id: TopicPartitionId,
     /// The topic's id in the new cluster.
     topic_id: TopicId,
     /// The index among all partitions, which is used to spread them over log directories and brokers.
@@ -71,14 +71,14 @@ impl Target {
 
     fn create_log(&self, dirs: &[LogDir], partition: &PlacedPartition<'_>) -> Result<Log, StorageError> {
         let dir = dirs.iter().find(|dir| dir.meta().directory_id == Some(self.dir_of(partition)));
-        let name = TopicPartition::new(Arc::clone(&partition.topic.name), partition.old.partition);
+        let name = TopicPartition::new(Arc::clone(&partition.topic.name), partition.old_id.partition);
         dir.expect("the target's log dirs are open").create_log(&name, partition.topic_id, Arc::default())
     }
 
     /// Returns as many replicas as the partition had, if there are enough brokers. The first node is always
     /// among them. The preferred leader rotates, so that leadership spreads over the brokers later.
     fn replicas_of(&self, partition: &PlacedPartition<'_>) -> Vec<NodeId> {
-        let old = partition.topic.partition(partition.old.partition).or(partition.topic.partition(0));
+        let old = partition.topic.partition(partition.old_id.partition).or(partition.topic.partition(0));
         let more = old.map_or(0, |old| old.replicas.len().saturating_sub(1)).min(self.others.len());
         let others = (0..more).map(|step| self.others[(partition.number + step) % self.others.len()]);
         let mut replicas: Vec<NodeId> = std::iter::once(self.node).chain(others).collect();
@@ -112,8 +112,8 @@ impl Plan {
             log_dirs: if level >= directory::LEVEL { target.dirs.clone() } else { Vec::new() },
             ..Default::default()
         }));
-        for partition in self.placed(target) {
-            if partition.old.partition == 0 {
+        for partition in self.placed_partitions(target) {
+            if partition.old_id.partition == 0 {
                 let name = StrBytes::from_string(partition.topic.name.to_string());
                 records
                     .push(TopicRecord { name, topic_id: partition.topic_id.0, ..Default::default() }.into());
@@ -123,7 +123,7 @@ impl Plan {
         records
             .into_iter()
             .chain(configs)
-            .chain(self.notes(target.now))
+            .chain(self.state_records(target.now))
             .map(|record| MetadataEntry::at_level(record, level))
             .collect()
     }
@@ -131,7 +131,7 @@ impl Plan {
     /// Returns the next id above all known producer ids. The segments are checked too, because they may come
     /// from a cluster that was restored earlier from the same backup.
     fn next_producer_id(&self) -> i64 {
-        let ids = self.chains.values().flat_map(|chain| chain.head.producers.iter()).map(|(id, _)| id);
+        let ids = self.tiered_logs.values().flat_map(|chain| chain.prefix.producers.iter()).map(|(id, _)| id);
         // Clients can write with any producer id. An id near the limit must not use up the remaining ids.
         ids.filter(|id| *id < i64::MAX / 2).map(|id| id + 1).fold(self.image().next_producer_id, i64::max)
     }
@@ -149,7 +149,7 @@ impl Plan {
         let has_elr = self.image().feature_level(feature::ELIGIBLE_LEADER_REPLICAS_VERSION) > 0;
         PartitionRecord {
             topic_id: partition.topic_id.0,
-            partition_id: partition.old.partition,
+            partition_id: partition.old_id.partition,
             directories: if level >= directory::LEVEL { replicas.iter().map(dir).collect() } else { vec![] },
             replicas,
             leader: NO_LEADER,
@@ -171,27 +171,30 @@ impl Plan {
     /// # Panics
     /// If `dirs` lacks a log dir of the target.
     pub fn write_logs(&self, target: &Target, dirs: &[LogDir], progress: Progress<'_>) -> Result<(), String> {
-        let partitions = self.placed(target);
+        let partitions = self.placed_partitions(target);
         let mut internal = self.internal_records(target.now)?;
         for partition in &partitions {
-            let head =
-                self.chains.get(&partition.old).map(|chain| &chain.head).filter(|head| head.local_start > 0);
-            let batches = match head {
+            let remote_prefix = self
+                .tiered_logs
+                .get(&partition.old_id)
+                .map(|chain| &chain.prefix)
+                .filter(|remote_prefix| remote_prefix.local_start > 0);
+            let batches = match remote_prefix {
                 // A mirror topic gets the real markers from its source, or aborts its open transactions at
                 // cutover.
                 Some(_) if mirror::is_mirror_topic(self.image().topic_config(&partition.topic.name)) => {
                     Vec::new()
                 }
-                Some(head) => abort_markers(head, target.now),
+                Some(remote_prefix) => abort_markers(remote_prefix, target.now),
                 None if &*partition.topic.name == REMOTE_METADATA_TOPIC => {
                     self.catalog_batches(partition, target.now)
                 }
-                None => batches(&internal.remove(&partition.old).unwrap_or_default(), target.now),
+                None => batches(&internal.remove(&partition.old_id).unwrap_or_default(), target.now),
             };
-            if head.is_some() || !batches.is_empty() {
+            if remote_prefix.is_some() || !batches.is_empty() {
                 target
                     .create_log(dirs, partition)
-                    .and_then(|log| write_log(log, partition, head, &batches))
+                    .and_then(|log| write_log(log, partition, remote_prefix, &batches))
                     .map_err(|error| error.to_string())?;
             }
             progress(partition.number + 1, partitions.len());
@@ -214,11 +217,11 @@ impl Plan {
         progress: Progress<'a>,
     ) -> LocalBoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let mut partitions = self.placed(target);
-            partitions.retain(|partition| self.logs.needs_log(partition.old));
+            let mut partitions = self.placed_partitions(target);
+            partitions.retain(|partition| self.compacted_logs.needs_log(partition.old_id));
             for (done, partition) in partitions.iter().enumerate() {
                 let log = target.create_log(dirs, partition).map_err(|error| error.to_string())?;
-                self.logs.write(bucket, partition.old, log).await?;
+                self.compacted_logs.write(bucket, partition.old_id, log).await?;
                 progress(done + 1, partitions.len());
             }
             Ok(())
@@ -226,15 +229,15 @@ impl Plan {
     }
 
     /// Returns all partitions of the new cluster, with their new topic ids and leader epochs.
-    fn placed(&self, target: &Target) -> Vec<PlacedPartition<'_>> {
+    fn placed_partitions(&self, target: &Target) -> Vec<PlacedPartition<'_>> {
         let mut placed = Vec::new();
         for topic in self.topics() {
             let topic_id = if &*topic.name == REMOTE_METADATA_TOPIC { target.incarnation } else { topic.id };
             for partition in 0..self.partition_count(topic) {
-                let old = TopicPartitionId { topic: topic.id, partition };
+                let old_id = TopicPartitionId { topic: topic.id, partition };
                 // Clients can commit any leader epoch, so it is capped to keep it far from overflowing.
-                let leader_epoch = self.newest_epoch(old).min(LeaderEpoch::MAX / 2) + SKIPPED_EPOCHS;
-                placed.push(PlacedPartition { topic, old, topic_id, number: placed.len(), leader_epoch });
+                let leader_epoch = self.newest_epoch(old_id).min(LeaderEpoch::MAX / 2) + SKIPPED_EPOCHS;
+                placed.push(PlacedPartition { topic, old_id, topic_id, number: placed.len(), leader_epoch });
             }
         }
         placed
@@ -243,9 +246,10 @@ impl Plan {
     /// Returns the batches of one partition of `__remote_log_metadata`.
     fn catalog_batches(&self, catalog: &PlacedPartition<'_>, now: Millis) -> Vec<Bytes> {
         let is_here = |id: &TopicPartitionId| {
-            metadata_partition(*id, catalog.topic.partition_count()) == catalog.old.partition
+            metadata_partition(*id, catalog.topic.partition_count()) == catalog.old_id.partition
         };
-        let live = self.chains.iter().filter(|(id, _)| is_here(id)).flat_map(|(_, chain)| chain.records());
+        let live =
+            self.tiered_logs.iter().filter(|(id, _)| is_here(id)).flat_map(|(_, chain)| chain.records());
         let deleted = self.deleted.iter().filter(|(id, _)| is_here(id)).flat_map(|(_, segments)| segments);
         let deleted = deleted.flat_map(|one| {
             [
@@ -253,10 +257,10 @@ impl Plan {
                 SegmentRecord::change(one, SegmentState::DeleteStarted, one.broker, now),
             ]
         });
-        let given_up =
+        let discarded =
             self.discarded.iter().filter(|one| is_here(&one.partition)).cloned().map(SegmentRecord::Added);
         let entries: Vec<Entry> =
-            live.chain(deleted).chain(given_up).map(|record| (None, Some(record.encode()))).collect();
+            live.chain(deleted).chain(discarded).map(|record| (None, Some(record.encode()))).collect();
         batches(&entries, now)
     }
 
@@ -272,9 +276,9 @@ impl Plan {
 
 /// Returns abort markers for the transactions that are open at the end of the restored records. No
 /// coordinator knows these transactions anymore, so they would block `read_committed` consumers forever.
-fn abort_markers(head: &RemotePrefix, now: Millis) -> Vec<Bytes> {
+fn abort_markers(remote_prefix: &RemotePrefix, now: Millis) -> Vec<Bytes> {
     let end = TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
-    let open = head.producers.iter().filter(|(_, producer)| producer.transaction_start().is_some());
+    let open = remote_prefix.producers.iter().filter(|(_, producer)| producer.transaction_start().is_some());
     open.map(|(id, producer)| marker(BatchBuilder::new(0), (id, producer.epoch().max(0)), end, now.0))
         .collect()
 }
@@ -292,15 +296,16 @@ fn batches(entries: &[Entry], now: Millis) -> Vec<Bytes> {
     batches
 }
 
-/// Starts a new log after its remote prefix `head`, if it has one, appends the batches, and closes the log.
+/// Starts a new log after its remote prefix `remote_prefix`, if it has one, appends the batches, and closes
+/// the log.
 fn write_log(
     mut log: Log,
     placed: &PlacedPartition<'_>,
-    head: Option<&RemotePrefix>,
+    remote_prefix: Option<&RemotePrefix>,
     batches: &[Bytes],
 ) -> Result<(), StorageError> {
-    if let Some(head) = head {
-        log.start_from(head)?;
+    if let Some(remote_prefix) = remote_prefix {
+        log.start_from(remote_prefix)?;
     }
     for batch in batches {
         let batch = Batch::parse(batch, 0).expect("the batch was just built");

@@ -23,7 +23,7 @@ impl Plan {
         self.unknown_groups = options.unknown_groups;
         self.left_out.append(&mut self.positions.losses);
         for (id, end) in &self.positions.source_ends {
-            self.logs.truncate_at(*id, *end);
+            self.compacted_logs.truncate_at(*id, *end);
         }
         Ok(())
     }
@@ -56,20 +56,17 @@ impl Plan {
         let mut logs = RestoredLogs::new();
         for topic in self.topics() {
             let limits = self.retention_of(topic);
-            for (id, chain) in self.chains.range(partitions_of(topic.id)) {
-                let start = chain.expiring(limits, now).end.max(chain.head.log_start);
-                let end = chain.head.local_start;
-                let aborted = chain.head.producers.iter().filter_map(|(_, one)| one.transaction_start());
-                let whole_until =
+            for (id, chain) in self.tiered_logs.range(partitions_of(topic.id)) {
+                let start = chain.expiring(limits, now).end.max(chain.prefix.log_start);
+                let end = chain.prefix.local_start;
+                let aborted = chain.prefix.producers.iter().filter_map(|(_, one)| one.transaction_start());
+                let complete_until =
                     aborted.chain(chain.gaps.iter().map(|gap| gap.start)).fold(end, Offset::min);
-                logs.insert(
-                    *id,
-                    RestoredLog { start, end, complete_until: whole_until, has_source_offsets: false },
-                );
+                logs.insert(*id, RestoredLog { start, end, complete_until, has_source_offsets: false });
             }
         }
-        for (id, offsets) in self.logs.ranges() {
-            let has_source_offsets = self.logs.has_source_offsets(id.topic);
+        for (id, offsets) in self.compacted_logs.ranges() {
+            let has_source_offsets = self.compacted_logs.has_source_offsets(id.topic);
             let end = offsets.end;
             logs.insert(
                 id,

@@ -37,7 +37,7 @@ struct ScannedPartition {
     chain: RecoveredLog,
     deleted: Vec<RemoteSegment>,
     /// Placeholders for the segments that are neither restored nor marked as deleted, and are discarded.
-    given_up: Vec<RemoteSegment>,
+    discarded: Vec<RemoteSegment>,
     /// Number of segments that another cluster has written.
     foreign: usize,
     last_unowned_copy: Option<Millis>,
@@ -49,7 +49,7 @@ impl Plan {
     pub(super) async fn read_segments(
         &mut self,
         bucket: &Bucket,
-        described: &TopicDescriptions,
+        descriptions: &TopicDescriptions,
         with_deleted: bool,
         progress: Progress<'_>,
     ) -> Result<(), BucketError> {
@@ -60,22 +60,22 @@ impl Plan {
             directories.remove(&topic_prefix(prefix, &topic.name, topic.id)) || self.is_tiered(topic)
         });
         let others = directories.iter().filter_map(|name| name.strip_prefix(prefix)?.strip_suffix('/'));
-        self.left_out.extend(others.filter_map(|directory| left_out_topic(directory, &described.deleted)));
+        self.left_out.extend(others.filter_map(|directory| left_out_topic(directory, &descriptions.deleted)));
 
-        let wanted = self.partitions_to_scan(bucket, &topics).await?;
+        let to_scan = self.partitions_to_scan(bucket, &topics).await?;
         let history = self.backup.history.clone();
-        let reads = wanted.iter().map(|one| one.read(bucket, &history, with_deleted));
+        let reads = to_scan.iter().map(|one| one.read(bucket, &history, with_deleted));
         let mut reads = stream::iter(reads).buffered(PARALLEL_PARTITIONS).enumerate();
-        while let Some((at, found)) = reads.next().await {
-            let mut found = found?;
-            let returned = described.epochs.get(&wanted[at].id.topic).copied().unwrap_or(0);
-            found.chain.newest_epoch = found.chain.newest_epoch.max(returned);
-            self.add_partition(&wanted[at], found);
-            progress(at + 1, wanted.len());
+        while let Some((at, scanned)) = reads.next().await {
+            let mut scanned = scanned?;
+            let undelete_epoch = descriptions.epochs.get(&to_scan[at].id.topic).copied().unwrap_or(0);
+            scanned.chain.newest_epoch = scanned.chain.newest_epoch.max(undelete_epoch);
+            self.add_partition(&to_scan[at], scanned);
+            progress(at + 1, to_scan.len());
         }
         for topic in &topics {
             if !self.is_tiered(topic) {
-                self.settle_untiered(topic);
+                self.reconcile_untiered(topic);
             }
         }
         Ok(())
@@ -93,7 +93,7 @@ impl Plan {
     ) -> Result<Vec<PartitionToScan>, BucketError> {
         let listings = topics.iter().map(|topic| scan::partitions(bucket, &topic.name, topic.id));
         let mut listings = stream::iter(listings).buffered(PARALLEL_READS).enumerate();
-        let mut wanted = Vec::new();
+        let mut to_scan = Vec::new();
         while let Some((at, listed)) = listings.next().await {
             let topic = &topics[at];
             let mut count = topic.partition_count();
@@ -109,16 +109,16 @@ impl Plan {
             for partition in 0..count {
                 let id = TopicPartitionId { topic: topic.id, partition };
                 let remote = self.backup.starts.get(&id).cloned().unwrap_or_default();
-                wanted.push(PartitionToScan { topic: Arc::clone(topic), id, remote, is_dropped });
+                to_scan.push(PartitionToScan { topic: Arc::clone(topic), id, remote, is_dropped });
             }
         }
-        Ok(wanted)
+        Ok(to_scan)
     }
 
-    fn add_partition(&mut self, wanted: &PartitionToScan, found: ScannedPartition) {
-        let ScannedPartition { chain, deleted, given_up, foreign, last_unowned_copy, corruption } = found;
+    fn add_partition(&mut self, to_scan: &PartitionToScan, scanned: ScannedPartition) {
+        let ScannedPartition { chain, deleted, discarded, foreign, last_unowned_copy, corruption } = scanned;
         self.last_unowned_copy = self.last_unowned_copy.max(last_unowned_copy);
-        let name = format!("{}-{}", wanted.topic.name, wanted.id.partition);
+        let name = format!("{}-{}", to_scan.topic.name, to_scan.id.partition);
         let replaced = chain.replaced();
         for (count, why) in [
             (foreign, "that another cluster has written"),
@@ -130,15 +130,15 @@ impl Plan {
             }
         }
         self.corruption.extend(corruption);
-        self.chains.insert(wanted.id, chain);
-        self.deleted.insert(wanted.id, deleted);
-        self.discarded.extend(given_up);
+        self.tiered_logs.insert(to_scan.id, chain);
+        self.deleted.insert(to_scan.id, deleted);
+        self.discarded.extend(discarded);
     }
 
     /// Enables tiering for a topic that has remote records although its restored config does not enable it. A
     /// missing setting is not taken as permission to discard those records.
-    fn settle_untiered(&mut self, topic: &Topic) {
-        let has_records = self.chains.range(partitions_of(topic.id)).any(|(_, chain)| chain.bytes > 0);
+    fn reconcile_untiered(&mut self, topic: &Topic) {
+        let has_records = self.tiered_logs.range(partitions_of(topic.id)).any(|(_, chain)| chain.bytes > 0);
         if has_records && !self.config_of(topic).cleanup_compact {
             set_config(&mut self.backup.image, &topic.name, "remote.storage.enable", Some("true"));
             return;
@@ -146,7 +146,7 @@ impl Plan {
         if has_records {
             self.left_out.push(format!("remote segments of {}, which is now compacted", topic.name));
         }
-        self.chains.retain(|id, _| id.topic != topic.id);
+        self.tiered_logs.retain(|id, _| id.topic != topic.id);
     }
 }
 
@@ -160,34 +160,34 @@ impl PartitionToScan {
         with_deleted: bool,
     ) -> Result<ScannedPartition, BucketError> {
         let listed = scan::list(bucket, &self.topic.name, self.id).await?;
-        let mut found = scan::read(bucket, &listed, history).await?;
+        let mut scanned = scan::read(bucket, &listed, history).await?;
         if with_deleted {
-            found.intact.append(&mut found.marked);
+            scanned.intact.append(&mut scanned.marked);
         } else if self.is_dropped {
-            found.marked.append(&mut found.intact);
-            found.corrupt.clear();
+            scanned.marked.append(&mut scanned.intact);
+            scanned.corrupt.clear();
         }
-        let remote = found.start_after_marked(self.remote.start)..self.remote.end;
-        let remote = if with_deleted && !found.intact.is_empty() { 0..0 } else { remote };
-        let mut lost: BTreeSet<_> = found.intact.iter().map(|one| one.id).collect();
-        let (chain, problems) = scan::chain(bucket, found.intact, remote).await?;
+        let remote = scanned.start_after_marked(self.remote.start)..self.remote.end;
+        let remote = if with_deleted && !scanned.intact.is_empty() { 0..0 } else { remote };
+        let mut lost: BTreeSet<_> = scanned.intact.iter().map(|one| one.id).collect();
+        let (chain, problems) = scan::chain(bucket, scanned.intact, remote).await?;
         for restored in &chain.segments {
             lost.remove(&restored.id);
         }
         // A corrupt segment before the restored end can still be replaced with an intact copy. Later ones are
         // discarded, because new records will reuse their offsets.
-        let corrupt = found.corrupt.iter().map(|(objects, _)| objects);
-        lost.extend(corrupt.filter(|one| one.base >= chain.head.local_start).map(|one| one.id));
+        let corrupt = scanned.corrupt.iter().map(|(objects, _)| objects);
+        lost.extend(corrupt.filter(|one| one.base >= chain.prefix.local_start).map(|one| one.id));
         let lost = listed.iter().filter(|one| lost.contains(&one.id));
         Ok(ScannedPartition {
-            given_up: lost
+            discarded: lost
                 .map(|one| one.discarded_placeholder(Arc::clone(&self.topic.name), self.id))
                 .collect(),
             chain: if with_deleted && chain.bytes > 0 { chain.with_deleted_records() } else { chain },
-            deleted: found.marked,
-            foreign: found.foreign.len(),
-            last_unowned_copy: found.last_unowned_copy,
-            corruption: found.corrupt.into_iter().map(|(_, why)| why).chain(problems).collect(),
+            deleted: scanned.marked,
+            foreign: scanned.foreign.len(),
+            last_unowned_copy: scanned.last_unowned_copy,
+            corruption: scanned.corrupt.into_iter().map(|(_, why)| why).chain(problems).collect(),
         })
     }
 }

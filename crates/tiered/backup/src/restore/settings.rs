@@ -15,10 +15,10 @@ impl Plan {
     pub fn risks(&self) -> Vec<String> {
         let mut risks = guards::weakened(&self.backup.guards, &self.config);
         let authorizer = &self.config.authorizer;
-        if authorizer.is_enabled && authorizer.allows_without_acls && !self.added.is_empty() {
+        if authorizer.is_enabled && authorizer.allows_without_acls && !self.added_topics.is_empty() {
             risks.push(format!(
                 "allow.everyone.if.no.acl.found=true opens topics whose ACLs the backup may lack: {}",
-                self.added.join(", ")
+                self.added_topics.join(", ")
             ));
         }
         risks
@@ -38,7 +38,7 @@ impl Plan {
         limits: RetentionLimits,
         now: Millis,
     ) -> Vec<(i32, Range<Offset>)> {
-        let chains = self.chains.range(partitions_of(topic.id));
+        let chains = self.tiered_logs.range(partitions_of(topic.id));
         let all = chains.map(|(id, chain)| (id.partition, chain.expiring(limits, now)));
         all.filter(|(_, offsets)| !offsets.is_empty()).collect()
     }

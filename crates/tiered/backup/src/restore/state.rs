@@ -31,7 +31,7 @@ const PIECE_CHARS: usize = 5000;
 impl Plan {
     /// Returns the state records. The time of the restore comes last, so an image that has it has all the
     /// others too.
-    pub(super) fn notes(&self, now: Millis) -> Vec<MetadataRecord> {
+    pub(super) fn state_records(&self, now: Millis) -> Vec<MetadataRecord> {
         // Backups have no local state, so none of these keys has a value yet.
         let unset = Overrides::new();
         let mut writes = guard_writes(&guards::of(&self.config));

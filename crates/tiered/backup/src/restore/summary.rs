@@ -6,7 +6,7 @@ use ottla_metadata::Topic;
 use ottla_tiered_core::scan::RecoveredLog;
 use ottla_types::{Millis, TopicPartitionId, is_protected_topic};
 
-use super::{Plan, Target, UnknownGroups, partitions_of, show_time};
+use super::{Plan, Target, UnknownGroups, format_time, partitions_of};
 
 impl Plan {
     /// Returns the summary, as lines that end with a line break.
@@ -14,15 +14,15 @@ impl Plan {
     pub fn summary(&self, target: &Target) -> String {
         let topics = self.topics().into_iter().map(|topic| &**topic);
         let (tiered, empty): (Vec<&Topic>, Vec<&Topic>) = topics
-            .filter(|topic| !is_protected_topic(&topic.name) && !self.logs.has_topic(topic.id))
-            .partition(|topic| self.chains.range(partitions_of(topic.id)).next().is_some());
+            .filter(|topic| !is_protected_topic(&topic.name) && !self.compacted_logs.has_topic(topic.id))
+            .partition(|topic| self.tiered_logs.range(partitions_of(topic.id)).next().is_some());
         let mut lines =
             vec![format!("Cluster {}, from backup {}", self.backup.cluster_id, self.backup.incarnation)];
         for topic in &tiered {
-            let chains = self.chains.range(partitions_of(topic.id));
+            let chains = self.tiered_logs.range(partitions_of(topic.id));
             lines.extend(chains.map(|(id, chain)| partition_line(topic, *id, chain)));
         }
-        lines.extend(self.logs.lines());
+        lines.extend(self.compacted_logs.lines());
         lines.extend(self.totals(tiered.len()));
         lines.extend(self.positions.totals());
         lines.push(self.unknown_groups_line(target.now));
@@ -35,21 +35,24 @@ impl Plan {
 
     fn totals(&self, topics: usize) -> Vec<String> {
         let security = &self.image().security;
-        let bytes: u64 = self.chains.values().map(|chain| chain.bytes).sum();
-        let newest = || self.chains.values().filter_map(|chain| chain.newest_record);
+        let bytes: u64 = self.tiered_logs.values().map(|chain| chain.bytes).sum();
+        let newest = || self.tiered_logs.values().filter_map(|chain| chain.newest_record);
         let records = newest().min().zip(newest().max()).map_or_else(String::new, |(first, last)| {
-            match [first, last].map(show_time) {
+            match [first, last].map(format_time) {
                 [first, last] if first == last => format!(". They end at {last}"),
                 [first, last] => format!(". They end between {first} and {last}"),
             }
         });
         let users: BTreeSet<&String> = security.scram.keys().map(|(user, _)| user).collect();
         let metadata_until = match self.backup.source {
-            Some(_) => format!(", up to {}", show_time(self.backup.valid_until)),
+            Some(_) => format!(", up to {}", format_time(self.backup.valid_until)),
             None => String::new(),
         };
         vec![
-            format!("Tiered:    {topics} topics, {} partitions, {bytes} bytes{records}", self.chains.len()),
+            format!(
+                "Tiered:    {topics} topics, {} partitions, {bytes} bytes{records}",
+                self.tiered_logs.len()
+            ),
             format!(
                 "Metadata:  configs, {} ACLs, {} users, {} quotas{metadata_until}",
                 security.acls.len(),
@@ -61,11 +64,11 @@ impl Plan {
 
     fn settings_lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        if !self.added.is_empty() {
-            lines.push(format!("Added:     topics that the backup lacks: {}", self.added.join(", ")));
+        if !self.added_topics.is_empty() {
+            lines.push(format!("Added:     topics that the backup lacks: {}", self.added_topics.join(", ")));
         }
-        if !self.kept.is_empty() {
-            let kept: Vec<&str> = self.kept.iter().map(String::as_str).collect();
+        if !self.kept_defaults.is_empty() {
+            let kept: Vec<&str> = self.kept_defaults.iter().map(String::as_str).collect();
             lines.push(format!("Kept:      the old defaults are now set on the topics: {}", kept.join(", ")));
         }
         lines.extend(self.risks().iter().map(|risk| format!("ACCEPTED:  {risk}")));
@@ -103,7 +106,7 @@ impl Plan {
             UnknownGroups::Earliest => format!(
                 "  until {}, groups without a position begin at the log starts, also new groups with \
                  auto.offset.reset=latest. To end that sooner, run ottla cluster forget unknown-groups",
-                show_time(self.positions_expire(now))
+                format_time(self.positions_expire(now))
             ),
             UnknownGroups::Reset => {
                 "  groups without a position follow their reset policy, and may skip input".to_owned()
@@ -127,7 +130,7 @@ impl Plan {
         losses.push(
             "positions of groups and share groups that began to read a topic after the last backup".into(),
         );
-        losses.extend(self.logs.losses());
+        losses.extend(self.compacted_logs.losses());
         losses.extend(self.left_out.iter().cloned());
         let brokers = target.others.len() + 1;
         let has_more = |topic: &Topic| topic.partitions.iter().any(|one| one.replicas.len() > brokers);
@@ -147,12 +150,12 @@ impl Plan {
 
 fn partition_line(topic: &Topic, id: TopicPartitionId, chain: &RecoveredLog) -> String {
     let name = format!("{}-{}", topic.name, id.partition);
-    let head = &chain.head;
-    match chain.newest_record.map(show_time) {
-        None => format!("  {name}: no records, continues at offset {}", head.local_start),
+    let remote_prefix = &chain.prefix;
+    match chain.newest_record.map(format_time) {
+        None => format!("  {name}: no records, continues at offset {}", remote_prefix.local_start),
         Some(time) => {
-            let first = head.log_start;
-            let last = head.local_start - 1;
+            let first = remote_prefix.log_start;
+            let last = remote_prefix.local_start - 1;
             format!("  {name}: offsets {first} to {last}, {} bytes, up to {time}", chain.bytes)
         }
     }

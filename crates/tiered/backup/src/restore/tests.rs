@@ -47,7 +47,7 @@ fn tries_both_newest_copies_before_older_metadata() {
     let names = ["metadata.9.500", "metadata.10.20", "metadata-copy.9.400", "valid-1.0.9"];
     let found =
         backup::metadata_candidates(&names.map(|name| BackupObjectName::parse(name).expect("parses")));
-    let found: Vec<_> = found.iter().map(|(name, is_newest)| (name.part, name.at.0, *is_newest)).collect();
+    let found: Vec<_> = found.iter().map(|(name, is_newest)| (name.section, name.at.0, *is_newest)).collect();
     assert_eq!(
         found,
         [
@@ -81,7 +81,7 @@ fn plan() -> Plan {
     backup.incarnations.push(backup.incarnation);
     backup.image.position.offset = 100;
     let mut plan = Plan::new(backup, &BrokerConfig::default());
-    plan.chains.insert(TIERED, chain(vec![segment(0..10, 1)], &[(1, 0)], 0));
+    plan.tiered_logs.insert(TIERED, chain(vec![segment(0..10, 1)], &[(1, 0)], 0));
     plan
 }
 
@@ -130,7 +130,7 @@ fn reports_corruption_when_head_is_missing_and_cannot_expire() {
     {
         let mut plan = plan();
         plan.report_absent();
-        plan.chains.insert(TIERED, RecoveredLog::new(segments, &[], Default::default(), 3..20));
+        plan.tiered_logs.insert(TIERED, RecoveredLog::new(segments, &[], Default::default(), 3..20));
         plan.report_absent();
         assert!(plan.corruption.is_empty() && plan.left_out[0].contains(offsets), "{:?}", plan.left_out);
         topics::set_config(&mut plan.backup.image, "t", "retention.ms", Some("-1"));
@@ -148,7 +148,7 @@ fn skips_producer_ids_when_segments_have_later_ones() {
         last_stable_offset: 0,
     };
     let mut plan = plan();
-    plan.chains.get_mut(&TIERED).expect("a chain").head.producers =
+    plan.tiered_logs.get_mut(&TIERED).expect("a chain").prefix.producers =
         ProducerTable::default().at_local_start(10, &[open(1_000_000_007, 1), open(i64::MAX, 2)]);
     let target = Target {
         node: 5,
@@ -191,5 +191,5 @@ fn places_all_partitions_on_the_first_node() {
 
 #[test]
 fn shows_times_in_utc() {
-    assert_eq!(show_time(Millis(86_400_000 + 3_723_999)), "1970-01-02 01:02:03 UTC");
+    assert_eq!(format_time(Millis(86_400_000 + 3_723_999)), "1970-01-02 01:02:03 UTC");
 }

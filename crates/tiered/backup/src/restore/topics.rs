@@ -43,16 +43,16 @@ impl TopicDescriptions {
         let listed = descriptions::list(bucket).await.map_err(|error| error.to_string())?;
         let reads = listed.into_iter().map(|id| async move {
             let notices = notices::read(bucket, id).await?;
-            let found = descriptions::read(bucket, id).await.map_err(|error| error.to_string())?;
-            Ok::<_, String>((id, notices, found))
+            let read_result = descriptions::read(bucket, id).await.map_err(|error| error.to_string())?;
+            Ok::<_, String>((id, notices, read_result))
         });
         let mut reads = stream::iter(reads).buffered(PARALLEL_READS);
         let mut all = Self::default();
         while let Some(read) = reads.next().await {
-            let (id, notices, found) = read?;
+            let (id, notices, read_result) = read?;
             all.deleted.extend(notices.is_deleted().then_some(id));
             all.epochs.insert(id, notices.first_valid_epoch());
-            match found {
+            match read_result {
                 Some(Ok(description)) => all.intact.push(description),
                 Some(Err(why)) => _ = all.corrupt.insert(id, why.0),
                 None => {}
@@ -65,20 +65,26 @@ impl TopicDescriptions {
 /// A position in the metadata that can be compared across incarnations. Later positions are greater.
 pub(super) type MetadataPosition = (Reverse<usize>, Offset);
 
-/// Returns the position of a metadata offset, or `None` if the incarnation is not in `lives`, which is
+/// Returns the position of a metadata offset, or `None` if the incarnation is not in `incarnations`, which is
 /// ordered newest first.
-pub(super) fn moment(lives: &[TopicId], incarnation: TopicId, offset: Offset) -> Option<MetadataPosition> {
-    lives.iter().position(|life| *life == incarnation).map(|age| (Reverse(age), offset))
+pub(super) fn metadata_position(
+    incarnations: &[TopicId],
+    incarnation: TopicId,
+    offset: Offset,
+) -> Option<MetadataPosition> {
+    incarnations.iter().position(|id| *id == incarnation).map(|age| (Reverse(age), offset))
 }
 
 impl Plan {
     /// Updates the backup's topics from newer descriptions and deletion notices, and preserves their
     /// effective configs.
-    pub(super) fn merge_topics(&mut self, described: &TopicDescriptions, with_deleted: bool) {
-        let TopicDescriptions { intact, corrupt, deleted, .. } = described;
-        let lives = self.backup.incarnations.clone();
-        let backup_at = moment(&lives, self.backup.incarnation, self.image().position.offset);
-        let at = |one: &TopicDescription| moment(&lives, one.incarnation, one.metadata_offset);
+    pub(super) fn merge_topics(&mut self, topic_descriptions: &TopicDescriptions, with_deleted: bool) {
+        let TopicDescriptions { intact, corrupt, deleted, .. } = topic_descriptions;
+        let incarnations = self.backup.incarnations.clone();
+        let backup_at =
+            metadata_position(&incarnations, self.backup.incarnation, self.image().position.offset);
+        let at =
+            |one: &TopicDescription| metadata_position(&incarnations, one.incarnation, one.metadata_offset);
         let mut own: Vec<&TopicDescription> = intact.iter().filter(|one| at(one).is_some()).collect();
         // Sort by priority, because the first description that claims a topic name keeps it.
         own.sort_by_key(|one| (deleted.contains(&one.id), Reverse(at(one))));
@@ -86,21 +92,21 @@ impl Plan {
         for one in own.into_iter().filter(|one| with_deleted || !deleted.contains(&one.id)) {
             // A description gets its name if the name is free, if it is newer than the metadata backup, or if
             // the topic with that name is deleted. A deleted topic never displaces another, live one.
-            let wins = self.image().topic(&one.name).is_none_or(|holder| {
-                let is_newer = at(one) > backup_at && (holder.id == one.id || !deleted.contains(&one.id));
-                let is_gone = holder.id != one.id && deleted.contains(&holder.id);
-                !newer.contains_key(&holder.id) && (is_newer || is_gone)
+            let wins = self.image().topic(&one.name).is_none_or(|same_name| {
+                let is_newer = at(one) > backup_at && (same_name.id == one.id || !deleted.contains(&one.id));
+                let is_gone = same_name.id != one.id && deleted.contains(&same_name.id);
+                !newer.contains_key(&same_name.id) && (is_newer || is_gone)
             });
             if wins && self.image().topic_by_id(one.id).is_none_or(|known| *known.name == *one.name) {
                 if self.image().topic_by_id(one.id).is_none() {
-                    self.added.push(one.name.clone());
+                    self.added_topics.push(one.name.clone());
                     self.backup.guards.push(one.guards.clone());
                 }
                 put_topic(&mut self.backup.image, one);
                 newer.insert(one.id, one);
             }
         }
-        for id in deleted.iter().filter(|id| !with_deleted && !lives.contains(id)) {
+        for id in deleted.iter().filter(|id| !with_deleted && !incarnations.contains(id)) {
             remove_topic(&mut self.backup.image, *id);
         }
         for (id, why) in corrupt {
@@ -112,18 +118,18 @@ impl Plan {
     }
 
     /// Turns each default that a topic inherited into a topic override, if this node has a different default.
-    fn keep_settings(&mut self, described: &BTreeMap<TopicId, &TopicDescription>) {
+    fn keep_settings(&mut self, topic_descriptions: &BTreeMap<TopicId, &TopicDescription>) {
         let changed = |inherited: &Values| {
             preserved_topic_configs::topic_configs(&Values::new(), inherited, &self.config.layers)
         };
         let of_backup = changed(&self.backup.settings.inherited);
         let before = self.backup.image.clone();
         for topic in before.topics.iter().filter(|topic| &*topic.name != REMOTE_METADATA_TOPIC) {
-            let of_topic = described.get(&topic.id).map(|one| changed(&one.inherited));
+            let of_topic = topic_descriptions.get(&topic.id).map(|one| changed(&one.inherited));
             for (key, value) in of_topic.as_ref().unwrap_or(&of_backup) {
                 if before.configs.topic_value(&topic.name, key).is_none() {
                     set_config(&mut self.backup.image, &topic.name, key, Some(value));
-                    self.kept.insert(format!("{key}={value}"));
+                    self.kept_defaults.insert(format!("{key}={value}"));
                 }
             }
         }
@@ -158,10 +164,10 @@ pub(super) fn first_image(newest: &TopicDescription, catalog_partitions: i32) ->
 
 /// Makes the image agree with a description. Replaces another topic with the same name.
 fn put_topic(image: &mut Image, topic: &TopicDescription) {
-    let holder = image.topic(&topic.name).map(|holder| holder.id);
-    if holder != Some(topic.id) {
-        if let Some(holder) = holder {
-            remove_topic(image, holder);
+    let same_name = image.topic(&topic.name).map(|same_name| same_name.id);
+    if same_name != Some(topic.id) {
+        if let Some(same_name) = same_name {
+            remove_topic(image, same_name);
         }
         apply(
             image,

@@ -9,7 +9,7 @@ use ottla_types::{LeaderEpoch, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::debug;
 
-use super::{BackupDependencies, RETRY, Round, WriterState, led};
+use super::{BackupDependencies, RETRY, Round, WriterState, led_partitions};
 use crate::{access::same_acls_and_users, health::Outcome};
 
 /// Minimum time between two early writes. Changes within it are batched into the next write.
@@ -55,13 +55,13 @@ impl UrgentMetadata {
 /// Stores urgent changes until the next round is due, which is after `pause` at the latest. `seen` must have
 /// been taken before the last round.
 pub(super) async fn store_until_round(
-    parts: &BackupDependencies,
-    memory: &mut WriterState,
+    deps: &BackupDependencies,
+    state: &mut WriterState,
     mut seen: UrgentMetadata,
     pause: Duration,
 ) {
-    let first_commits = parts.groups.first_commits();
-    let mut images = parts.image.watch();
+    let first_commits = deps.groups.first_commits();
+    let mut images = deps.image.watch();
     let mut next_round = Instant::now() + pause;
     let mut changes = 0;
     loop {
@@ -71,15 +71,15 @@ pub(super) async fn store_until_round(
             () = first_commits.added() => {}
             _ = images.until(|image| seen.differs_from(image)) => {}
         }
-        if !memory.has_metadata {
+        if !state.has_metadata {
             // Only a full round may write the first metadata, which makes a new backup visible to a restore.
             return sleep(PAUSE.min(pause)).await;
         }
         let waiting = first_commits.take();
-        let image = parts.image.get();
+        let image = deps.image.get();
         let has_changed = std::mem::replace(&mut seen, UrgentMetadata::of(&image)).differs_from(&image);
-        let stores = Box::pin(store(parts, memory, &waiting.shards, has_changed));
-        let stored = run_while(|| parts.replicas.has_session(), stores).await;
+        let stores = Box::pin(store(deps, state, &waiting.shards, has_changed));
+        let stored = run_while(|| deps.replicas.has_session(), stores).await;
         changes += waiting.shards.len() + usize::from(has_changed);
         let is_flood = changes >= PROMPT_CHANGES;
         first_commits.set_backup_healthy(!is_flood && stored == Some(Ok(())));
@@ -98,25 +98,25 @@ pub(super) async fn store_until_round(
 
 /// Stores the positions of these shards, and the metadata if it `has_changed`.
 async fn store(
-    parts: &BackupDependencies,
-    memory: &mut WriterState,
+    deps: &BackupDependencies,
+    state: &mut WriterState,
     shards: &BTreeSet<i32>,
     has_changed: bool,
 ) -> Result<(), String> {
-    let image = parts.replicas.image();
-    let mut due = led(parts, &image, OFFSETS_TOPIC);
+    let image = deps.replicas.image();
+    let mut due = led_partitions(deps, &image, OFFSETS_TOPIC);
     due.retain(|(shard, _)| shards.contains(shard));
-    let metadata_epoch = match led(parts, &image, REMOTE_METADATA_TOPIC)[..] {
+    let metadata_epoch = match led_partitions(deps, &image, REMOTE_METADATA_TOPIC)[..] {
         [(0, epoch), ..] if has_changed => Some(epoch),
         _ => None,
     };
     if due.is_empty() && metadata_epoch.is_none() {
         return Ok(());
     }
-    let round = Round::begin(parts, memory, parts.clock.wall()).await?;
-    let outcome = round.store_shards(&due, memory).await?;
+    let round = Round::begin(deps, state, deps.clock.wall()).await?;
+    let outcome = round.store_shards(&due, state).await?;
     if let Some(epoch) = metadata_epoch {
-        round.store_metadata(&image, epoch, memory).await?;
+        round.store_metadata(&image, epoch, state).await?;
     }
     match outcome {
         Outcome::Complete => Ok(()),

@@ -30,13 +30,13 @@ impl Round<'_> {
         epoch: LeaderEpoch,
         entries: Vec<Bytes>,
     ) -> Result<(BackupObjectName, u64), String> {
-        self.store_unless(self.before.get(&part).copied(), part, epoch, entries).await
+        self.store_unless(self.previously_written.get(&part).copied(), part, epoch, entries).await
     }
 
-    /// Writes a part, unless the object `before` is the newest, is intact, and has the same hash.
+    /// Writes a part, unless the object `previous` is the newest, is intact, and has the same hash.
     pub(super) async fn store_unless(
         &self,
-        before: Option<(BackupObjectName, u64)>,
+        previous: Option<(BackupObjectName, u64)>,
         part: BackupSection,
         epoch: LeaderEpoch,
         entries: Vec<Bytes>,
@@ -48,8 +48,8 @@ impl Round<'_> {
         block_in_place_if(entries.len() > MANY_ENTRIES, || compared.hash(&mut hasher));
         let hash = hasher.finish();
         let epoch = self.winning_epoch(part, epoch).await?;
-        if let Some((name, known)) = before
-            && known == hash
+        if let Some((name, previous_hash)) = previous
+            && previous_hash == hash
             && self.listed.newest_in(part, epoch) == Some(name)
             && (!self.number.is_multiple_of(READ_BACK_ROUNDS) || self.read(name).await?.is_some())
         {
@@ -65,14 +65,14 @@ impl Round<'_> {
     /// Returns the epoch for the name of a part's next object. If the bucket already has a higher epoch, this
     /// broker adopts it, unless another live broker may still be writing the part. See [`WriterEpoch`].
     async fn winning_epoch(&self, part: BackupSection, epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
-        let own = self.before.get(&part).map(|(name, _)| *name);
-        let higher = match self.listed.claim(part, epoch, own) {
+        let own = self.previously_written.get(&part).map(|(name, _)| *name);
+        let higher = match self.listed.writer_epoch(part, epoch, own) {
             WriterEpoch::Certain(epoch) => return Ok(epoch),
             WriterEpoch::Contested(higher) => higher,
         };
-        let brokers: Vec<_> = self.parts.replicas.image().alive_brokers().map(|broker| broker.id).collect();
+        let brokers: Vec<_> = self.deps.replicas.image().alive_brokers().map(|broker| broker.id).collect();
         for broker in brokers {
-            if broker != self.parts.replicas.node()
+            if broker != self.deps.replicas.node()
                 && let Some(valid) = self.listed.newest(BackupSection::Valid(broker))
                 && may_maintain(self.read(valid).await?.as_deref(), part)
             {
@@ -86,7 +86,7 @@ impl Round<'_> {
     /// counted.
     pub(super) async fn read(&self, name: BackupObjectName) -> Result<Option<Vec<Bytes>>, String> {
         let path = self.path(&name);
-        let object = match self.parts.bucket.get(&path, MAX_OBJECT_BYTES).await {
+        let object = match self.deps.bucket.get(&path, MAX_OBJECT_BYTES).await {
             Ok(object) => object,
             Err(error) if error.is_missing() => return Ok(None),
             Err(error) => return Err(error.to_string()),
@@ -94,7 +94,7 @@ impl Round<'_> {
         name.check_format(&path, &object)?;
         let entries = block_in_place_if(object.len() > MANY_BYTES, || name.decode(object));
         if let Err(why) = &entries {
-            self.parts.counts.corrupt.add(1);
+            self.deps.counts.corrupt.add(1);
             warn!("The backup object {path} is corrupt: {why}. It will be rewritten. Check the bucket");
         }
         Ok(entries.ok())
@@ -103,7 +103,7 @@ impl Round<'_> {
     /// Fails if an object has a newer format, or if object storage fails.
     async fn check_format(&self, name: BackupObjectName) -> Result<(), String> {
         let path = self.path(&name);
-        match self.parts.bucket.get(&path, MAX_OBJECT_BYTES).await {
+        match self.deps.bucket.get(&path, MAX_OBJECT_BYTES).await {
             Ok(object) => name.check_format(&path, &object),
             Err(error) if error.is_missing() || error.has_wrong_size() => Ok(()),
             Err(error) => Err(format!("{error}. If the store can never return {path}, delete that object")),
@@ -112,13 +112,13 @@ impl Round<'_> {
 
     /// Deletes the old generations of the written parts. Objects with a newer format are kept, and cause an
     /// error.
-    pub(super) async fn delete_replaced(&self, memory: &WriterState) -> Result<(), String> {
-        let written = |part| memory.written.get(&part).map(|(name, _)| *name);
+    pub(super) async fn delete_replaced(&self, state: &WriterState) -> Result<(), String> {
+        let written = |part| state.written.get(&part).map(|(name, _)| *name);
         let mut result = Ok(());
         let mut paths = Vec::new();
         for old in self.listed.replaced(&written) {
             let is_own =
-                old.at >= memory.since && written(old.part).is_some_and(|new| new.epoch == old.epoch);
+                old.at >= state.since && written(old.section).is_some_and(|new| new.epoch == old.epoch);
             if !is_own && let Err(why) = self.check_format(old).await {
                 result = Err(why);
             } else {
@@ -126,7 +126,7 @@ impl Round<'_> {
             }
         }
         let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
-        self.parts.bucket.delete(&paths).await.map_err(|error| error.to_string())?;
+        self.deps.bucket.delete(&paths).await.map_err(|error| error.to_string())?;
         result
     }
 
@@ -138,13 +138,13 @@ impl Round<'_> {
         entries: &[Bytes],
     ) -> Result<BackupObjectName, String> {
         if let Some(newest) = self.listed.newest(part)
-            && self.before.get(&part).is_none_or(|(own, _)| *own != newest)
+            && self.previously_written.get(&part).is_none_or(|(own, _)| *own != newest)
         {
             self.check_format(newest).await?;
         }
         let name = self.listed.next_name(part, epoch, self.at);
         let object = block_in_place_if(entries.len() > MANY_ENTRIES, || name.encode(entries))?;
-        self.parts.bucket.put(&self.path(&name), object).await.map_err(|error| error.to_string())?;
+        self.deps.bucket.put(&self.path(&name), object).await.map_err(|error| error.to_string())?;
         Ok(name)
     }
 }

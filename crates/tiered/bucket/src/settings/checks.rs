@@ -40,7 +40,7 @@ fn check_label(name: &str, value: Option<String>) -> Result<(), Cause> {
 }
 
 /// Refuses a value for a URL or a header that would make object_store panic. The value may be a secret.
-pub(super) fn check_word(name: &str, value: Option<String>) -> Result<(), Cause> {
+pub(super) fn check_header_safe(name: &str, value: Option<String>) -> Result<(), Cause> {
     if value.is_none_or(|value| is_url_and_header_safe(&value)) {
         return Ok(());
     }
@@ -51,7 +51,7 @@ pub(super) fn check_word(name: &str, value: Option<String>) -> Result<(), Cause>
 pub(super) fn check_s3(builder: &AmazonS3Builder) -> Result<(), Cause> {
     let content_type = S3Key::Client(ClientConfigKey::DefaultContentType);
     for key in [S3Key::AccessKeyId, S3Key::Token, S3Key::ContainerCredentialsRelativeUri, content_type] {
-        check_word(key.as_ref(), builder.get_config_value(&key))?;
+        check_header_safe(key.as_ref(), builder.get_config_value(&key))?;
     }
     for key in [S3Key::Region, S3Key::Bucket] {
         check_label(key.as_ref(), builder.get_config_value(&key))?;
@@ -78,7 +78,7 @@ pub(super) fn check_azure(builder: &MicrosoftAzureBuilder) -> Result<(), Cause> 
     for key in
         [Key::Token, Key::AuthorityId, Key::Client(ClientConfigKey::DefaultContentType)].iter().chain(&fabric)
     {
-        check_word(key.as_ref(), builder.get_config_value(key))?;
+        check_header_safe(key.as_ref(), builder.get_config_value(key))?;
     }
     for key in [Key::AuthorityHost, Key::MsiEndpoint, Key::FabricTokenServiceUrl] {
         is_http(key.as_ref(), builder.get_config_value(&key))?;

@@ -30,16 +30,16 @@ pub(super) fn client(options: &ClientOptions) -> Result<Client> {
     #[allow(deprecated, reason = "ring has no post-quantum algorithms (ADR 0001)")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let pem = options.get_config_value(&Key::ProxyCaCertificate).unwrap_or_default();
-    let own = Certificate::from_pem_bundle(pem.as_bytes())?;
+    let proxy_certificates = Certificate::from_pem_bundle(pem.as_bytes())?;
     if !flag(options, Key::NoSystemCertificates)? {
-        let client = builder(options)?.tls_certs_merge(own.clone()).build();
+        let client = builder(options)?.tls_certs_merge(proxy_certificates.clone()).build();
         // Building the client fails on a machine without CA certificates, even if it will only use plain
         // HTTP. In that case, build it without the system's certificates.
         if client.is_ok() || !flag(options, Key::AllowHttp)? {
             return Ok(client?);
         }
     }
-    Ok(builder(options)?.tls_certs_only(own).build()?)
+    Ok(builder(options)?.tls_certs_only(proxy_certificates).build()?)
 }
 
 fn builder(options: &ClientOptions) -> Result<ClientBuilder> {

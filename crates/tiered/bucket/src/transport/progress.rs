@@ -49,7 +49,7 @@ pub(super) async fn exchange(
         let until = *deadline.lock();
         if let Ok(response) = time::timeout_at(until, &mut response).await {
             let response = http::Response::<Body>::from(response.map_err(retriable)?);
-            return Ok(response.map(|body| watched(body, timeout)));
+            return Ok(response.map(|body| with_stall_timeout(body, timeout)));
         }
         if *deadline.lock() == until {
             return Err(HttpError::new(kind, Stalled(timeout)));
@@ -65,15 +65,15 @@ fn in_pieces(mut bytes: Bytes, deadline: Arc<Mutex<Instant>>, timeout: Duration)
         // After the last piece, socket buffers can still hold megabytes. We cannot see them drain, which
         // happens as slowly as for the earlier bytes, so allow as much extra time as the body has taken so
         // far.
-        let unseen = if bytes.is_empty() { began.elapsed() } else { Duration::ZERO };
-        *deadline.lock() = Instant::now() + timeout + unseen;
+        let drain_time = if bytes.is_empty() { began.elapsed() } else { Duration::ZERO };
+        *deadline.lock() = Instant::now() + timeout + drain_time;
         Ok::<_, Infallible>(piece)
     });
     Body::wrap_stream(stream::iter(pieces))
 }
 
 /// Returns a response body that fails when it stalls. The library then requests the remainder of the object.
-fn watched(body: Body, timeout: Duration) -> HttpResponseBody {
+fn with_stall_timeout(body: Body, timeout: Duration) -> HttpResponseBody {
     let frames = stream::try_unfold(body, move |mut body| async move {
         match time::timeout(timeout, body.frame()).await {
             Ok(frame) => Ok(frame.transpose().map_err(retriable)?.map(|frame| (frame, body))),

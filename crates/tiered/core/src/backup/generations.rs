@@ -30,33 +30,33 @@ pub enum WriterEpoch {
 
 impl Generations {
     /// Returns the current object of a section, which is the one with the greatest name.
-    pub fn newest(&self, part: BackupSection) -> Option<BackupObjectName> {
-        self.0.iter().copied().filter(|name| name.part == part).max()
+    pub fn newest(&self, section: BackupSection) -> Option<BackupObjectName> {
+        self.0.iter().copied().filter(|name| name.section == section).max()
     }
 
     /// Returns the last object of a section with this epoch.
-    pub fn newest_in(&self, part: BackupSection, epoch: LeaderEpoch) -> Option<BackupObjectName> {
-        self.0.iter().copied().filter(|name| name.part == part && name.epoch == epoch).max()
+    pub fn newest_in(&self, section: BackupSection, epoch: LeaderEpoch) -> Option<BackupObjectName> {
+        self.0.iter().copied().filter(|name| name.section == section && name.epoch == epoch).max()
     }
 
     /// Returns the name for a new object. It is greater than the section's earlier names in this epoch, even
     /// if the wall clock `at` was set back.
-    pub fn next_name(&self, part: BackupSection, epoch: LeaderEpoch, at: Millis) -> BackupObjectName {
+    pub fn next_name(&self, section: BackupSection, epoch: LeaderEpoch, at: Millis) -> BackupObjectName {
         BackupObjectName {
-            part,
+            section,
             epoch,
-            at: self.newest_in(part, epoch).map_or(at, |name| at.max(name.at.plus(1))),
+            at: self.newest_in(section, epoch).map_or(at, |name| at.max(name.at.plus(1))),
         }
     }
 
     /// Returns the epoch that the leader of `epoch` should use. `own` is the last object that it has written.
-    pub fn claim(
+    pub fn writer_epoch(
         &self,
-        part: BackupSection,
+        section: BackupSection,
         epoch: LeaderEpoch,
         own: Option<BackupObjectName>,
     ) -> WriterEpoch {
-        match self.newest(part).filter(|newest| newest.epoch > epoch) {
+        match self.newest(section).filter(|newest| newest.epoch > epoch) {
             None => WriterEpoch::Certain(epoch),
             Some(newest) if own == Some(newest) => WriterEpoch::Certain(newest.epoch),
             Some(newest) => WriterEpoch::Contested(newest.epoch),
@@ -69,58 +69,58 @@ impl Generations {
         &self,
         written: &dyn Fn(BackupSection) -> Option<BackupObjectName>,
     ) -> Vec<BackupObjectName> {
-        let mut parts: BTreeMap<BackupSection, Vec<BackupObjectName>> = BTreeMap::new();
+        let mut by_section: BTreeMap<BackupSection, Vec<BackupObjectName>> = BTreeMap::new();
         for old in &self.0 {
-            if let Some(newest) = written(old.part).filter(|newest| old < newest) {
-                parts.entry(old.part).or_insert_with(|| vec![newest]).push(*old);
+            if let Some(newest) = written(old.section).filter(|newest| old < newest) {
+                by_section.entry(old.section).or_insert_with(|| vec![newest]).push(*old);
             }
         }
         let mut replaced = Vec::new();
-        for (part, mut names) in parts {
+        for (section, mut names) in by_section {
             names.sort();
-            if has_history(part) {
+            if has_history(section) {
                 replaced.extend(thinned_out(&names));
             } else {
                 replaced.extend(names.into_iter().rev().skip(GENERATIONS));
             }
         }
-        debug_assert!(replaced.iter().all(|old| Some(*old) < written(old.part)), "a newer object stays");
+        debug_assert!(replaced.iter().all(|old| Some(*old) < written(old.section)), "a newer object stays");
         replaced
     }
 }
 
 /// True if a broker may still be keeping a section up to date. `valid` holds the entries of that broker's
 /// [`BackupSection::Valid`] object, or is `None` if the object is unreadable.
-pub fn may_maintain(valid: Option<&[Bytes]>, part: BackupSection) -> bool {
+pub fn may_maintain(valid: Option<&[Bytes]>, section: BackupSection) -> bool {
     let parse = |entry: &Bytes| BackupObjectName::parse(str::from_utf8(entry).ok()?);
-    valid.is_none_or(|entries| entries.iter().filter_map(parse).any(|name| name.part == part))
+    valid.is_none_or(|entries| entries.iter().filter_map(parse).any(|name| name.section == section))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn name(part: BackupSection, at: i64) -> BackupObjectName {
-        BackupObjectName { part, epoch: 1, at: Millis(at) }
+    fn name(section: BackupSection, at: i64) -> BackupObjectName {
+        BackupObjectName { section, epoch: 1, at: Millis(at) }
     }
 
     #[test]
     fn deletes_old_generations_only_when_a_new_one_is_whole() {
         let listed = [BackupSection::Metadata, BackupSection::Starts(1)]
-            .map(|part| [9, 1, 2, 3].map(|at| name(part, at)));
-        let written = |part| (part == BackupSection::Metadata).then_some(name(part, 4));
+            .map(|section| [9, 1, 2, 3].map(|at| name(section, at)));
+        let written = |section| (section == BackupSection::Metadata).then_some(name(section, 4));
         assert_eq!(Generations(listed.concat()).replaced(&written), [name(BackupSection::Metadata, 1)]);
     }
 
     #[test]
     fn takes_higher_epoch_only_when_no_broker_keeps_it() {
-        let part = BackupSection::Metadata;
-        let listed = Generations(vec![name(part, 5)]);
-        assert_eq!(listed.claim(part, 2, None), WriterEpoch::Certain(2));
-        assert_eq!(listed.claim(part, 0, Some(name(part, 5))), WriterEpoch::Certain(1));
-        assert_eq!(listed.claim(part, 0, Some(name(part, 4))), WriterEpoch::Contested(1));
-        let valid = [Bytes::from(name(part, 5).to_string())];
-        assert!(may_maintain(None, part) && may_maintain(Some(&valid), part));
+        let section = BackupSection::Metadata;
+        let listed = Generations(vec![name(section, 5)]);
+        assert_eq!(listed.writer_epoch(section, 2, None), WriterEpoch::Certain(2));
+        assert_eq!(listed.writer_epoch(section, 0, Some(name(section, 5))), WriterEpoch::Certain(1));
+        assert_eq!(listed.writer_epoch(section, 0, Some(name(section, 4))), WriterEpoch::Contested(1));
+        let valid = [Bytes::from(name(section, 5).to_string())];
+        assert!(may_maintain(None, section) && may_maintain(Some(&valid), section));
         assert!(!may_maintain(Some(&valid), BackupSection::Offsets(0)));
     }
 

@@ -14,24 +14,24 @@ const NEWEST_KEPT: usize = 3;
 const AGE_PER_WIDTH: u64 = 4;
 
 /// True if the backup keeps a history of the section.
-pub(super) fn has_history(part: BackupSection) -> bool {
-    matches!(part, BackupSection::Offsets(_) | BackupSection::Sources(_) | BackupSection::Ends(_))
+pub(super) fn has_history(section: BackupSection) -> bool {
+    matches!(section, BackupSection::Offsets(_) | BackupSection::Sources(_) | BackupSection::Ends(_))
 }
 
 /// Returns the objects to delete. `names` are those of one section, in ascending order. The oldest one stays.
 pub(super) fn thinned_out(names: &[BackupObjectName]) -> Vec<BackupObjectName> {
     debug_assert!(names.is_sorted(), "the names ascend");
     let Some(newest) = names.last() else { return Vec::new() };
-    let is_spare = |index: &usize| {
+    let is_redundant = |index: &usize| {
         let name = names[*index];
         let width_bits = (newest.at.0.abs_diff(name.at.0) / AGE_PER_WIDTH).max(1).ilog2();
         let shares_cell = |other: BackupObjectName| other.at.0 >> width_bits == name.at.0 >> width_bits;
         // Also keep the first `Ends` object of a cell, because it covers the last positions that other
         // brokers wrote in the previous cell.
-        let is_first_ends = matches!(name.part, BackupSection::Ends(_)) && !shares_cell(names[index - 1]);
+        let is_first_ends = matches!(name.section, BackupSection::Ends(_)) && !shares_cell(names[index - 1]);
         shares_cell(names[index + 1]) && !is_first_ends
     };
-    (1..names.len().saturating_sub(NEWEST_KEPT)).filter(is_spare).map(|index| names[index]).collect()
+    (1..names.len().saturating_sub(NEWEST_KEPT)).filter(is_redundant).map(|index| names[index]).collect()
 }
 
 #[cfg(test)]
@@ -45,7 +45,7 @@ mod tests {
     fn kept(times: impl IntoIterator<Item = i64>) -> Vec<i64> {
         let mut names = Vec::new();
         for at in times {
-            names.push(BackupObjectName { part: BackupSection::Offsets(0), epoch: 0, at: Millis(at) });
+            names.push(BackupObjectName { section: BackupSection::Offsets(0), epoch: 0, at: Millis(at) });
             let spare = thinned_out(&names);
             names.retain(|name| !spare.contains(name));
         }

@@ -53,7 +53,7 @@ impl BackupSection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BackupObjectName {
     /// The section that the object belongs to.
-    pub part: BackupSection,
+    pub section: BackupSection,
     /// Leader epoch of the writer. 0 for sections that belong to one broker.
     pub epoch: LeaderEpoch,
     /// Wall clock before the contents were collected.
@@ -62,7 +62,7 @@ pub struct BackupObjectName {
 
 impl fmt::Display for BackupObjectName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.part {
+        match self.section {
             BackupSection::Metadata => write!(f, "metadata"),
             BackupSection::MetadataCopy => write!(f, "metadata-copy"),
             BackupSection::Offsets(shard) => write!(f, "offsets-{shard}"),
@@ -79,9 +79,9 @@ impl fmt::Display for BackupObjectName {
 impl BackupObjectName {
     /// Parses a name. `None` for other objects.
     pub fn parse(text: &str) -> Option<Self> {
-        let (part, rest) = text.split_once('.')?;
+        let (section, rest) = text.split_once('.')?;
         let (epoch, at) = rest.split_once('.')?;
-        let part = match part.split_once('-') {
+        let section = match section.split_once('-') {
             None => BackupSection::Metadata,
             Some(("metadata", "copy")) => BackupSection::MetadataCopy,
             Some(("offsets", shard)) => BackupSection::Offsets(shard.parse().ok()?),
@@ -92,7 +92,7 @@ impl BackupObjectName {
             Some(("valid", node)) => BackupSection::Valid(node.parse().ok()?),
             Some(_) => return None,
         };
-        let name = Self { part, epoch: epoch.parse().ok()?, at: Millis(at.parse().ok()?) };
+        let name = Self { section, epoch: epoch.parse().ok()?, at: Millis(at.parse().ok()?) };
         (name.to_string() == text).then_some(name)
     }
 
@@ -169,19 +169,19 @@ mod tests {
     use super::*;
 
     const NAME: BackupObjectName =
-        BackupObjectName { part: BackupSection::Offsets(7), epoch: 3, at: Millis(1000) };
+        BackupObjectName { section: BackupSection::Offsets(7), epoch: 3, at: Millis(1000) };
 
     #[test]
     fn parses_only_its_own_names() {
         assert_eq!(NAME.to_string(), "offsets-7.3.1000");
-        for part in [
+        for section in [
             BackupSection::Metadata,
             BackupSection::MetadataCopy,
             BackupSection::Offsets(7),
             BackupSection::Starts(1),
             BackupSection::Valid(2),
         ] {
-            let name = BackupObjectName { part, ..NAME };
+            let name = BackupObjectName { section, ..NAME };
             assert_eq!(BackupObjectName::parse(&name.to_string()), Some(name));
         }
         for other in ["notes.3.1000", "metadata.3.1000#1", "offsets-07.3.1000", "metadata.3", ""] {

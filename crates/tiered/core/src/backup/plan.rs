@@ -75,24 +75,25 @@ pub struct SeriesSummary {
     /// Modification time of the first chunk.
     begun: Millis,
     /// Modification time of the last chunk that reached the last stable offset.
-    whole_at: Option<Millis>,
+    restore_point_at: Option<Millis>,
 }
 
 impl SeriesSummary {
     /// Summarizes the consecutive chunks of a series. `None` if there are none.
     pub fn of(chain: &[StoredChunk]) -> Option<Self> {
-        chain.iter().fold(None, |tip, stored| Some(Self::after(tip, stored)))
+        chain.iter().fold(None, |summary, stored| Some(Self::after(summary, stored)))
     }
 
     /// Returns the summary after one more chunk.
     pub fn after(before: Option<Self>, stored: &StoredChunk) -> Self {
         let StoredChunk { chunk, size, modified } = *stored;
-        let before = before.unwrap_or(Self { last: chunk, weight: 0, begun: modified, whole_at: None });
+        let before =
+            before.unwrap_or(Self { last: chunk, weight: 0, begun: modified, restore_point_at: None });
         Self {
             last: chunk,
             weight: before.weight.saturating_add(size).saturating_add(CHUNK_WEIGHT),
             begun: before.begun,
-            whole_at: if chunk.is_restore_point { Some(modified) } else { before.whole_at },
+            restore_point_at: if chunk.is_restore_point { Some(modified) } else { before.restore_point_at },
         }
     }
 
@@ -129,7 +130,7 @@ impl SeriesSummary {
     /// series would bring back a deleted key. The initial copy of the log is always allowed a day, because
     /// with a short `delete.retention.ms` it would never finish.
     pub fn may_miss_tombstones(&self, delete_retention_ms: i64, now: Millis) -> bool {
-        match self.whole_at {
+        match self.restore_point_at {
             Some(at) => now.since(at).max(0) >= delete_retention_ms - UPLOAD_MS,
             None => now.since(self.begun) >= delete_retention_ms.max(DAY_MS) - UPLOAD_MS,
         }

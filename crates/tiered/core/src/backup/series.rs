@@ -129,11 +129,15 @@ pub struct UnusedSince(HashMap<TopicPartitionId, Millis>);
 impl UnusedSince {
     /// Records which backups are currently `unused`, and returns those that have been unused for a whole
     /// grace period.
-    pub fn due(&mut self, unused: &[TopicPartitionId], grace: GracePeriod) -> Vec<TopicPartitionId> {
-        let known = std::mem::take(&mut self.0);
+    pub fn update(&mut self, unused: &[TopicPartitionId], grace: GracePeriod) -> Vec<TopicPartitionId> {
+        let previous = std::mem::take(&mut self.0);
         for id in unused {
-            self.0.extend(known.get(id).copied().or(grace.store_now).map(|since| (*id, since)));
+            self.0.extend(previous.get(id).copied().or(grace.store_now).map(|since| (*id, since)));
         }
-        unused.iter().copied().filter(|id| known.get(id).is_some_and(|since| grace.is_over(*since))).collect()
+        unused
+            .iter()
+            .copied()
+            .filter(|id| previous.get(id).is_some_and(|since| grace.is_over(*since)))
+            .collect()
     }
 }

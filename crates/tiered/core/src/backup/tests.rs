@@ -167,7 +167,7 @@ fn finds_backup_unused_only_when_log_start_has_passed_it() {
 fn waits_another_grace_period_when_backup_was_used_again() {
     let mut since = UnusedSince::default();
     let mut due =
-        |unused: &[_], now| since.due(unused, GracePeriod { ms: 100, store_now: Some(Millis(now)) }).len();
+        |unused: &[_], now| since.update(unused, GracePeriod { ms: 100, store_now: Some(Millis(now)) }).len();
     assert_eq!(
         [due(&[ID], 0), due(&[], 50), due(&[ID], 100), due(&[ID], 199), due(&[ID], 200)],
         [0, 0, 0, 0, 1]

@@ -39,20 +39,20 @@ impl PartitionSegments {
     }
 
     /// Like [`find`](Self::find), but without an allocation.
-    fn link_at(&self, log: &Lineage, offset: Offset) -> Option<EntryRange<'_>> {
+    fn entry_range_at(&self, log: &Lineage, offset: Offset) -> Option<EntryRange<'_>> {
         self.entries_after(offset).filter(|entry| entry.usable_start(log) <= offset).find_map(|entry| {
             let offsets = offset..entry.shared_end(log);
             (!offsets.is_empty()).then_some(EntryRange { entry, offsets })
         })
     }
 
-    fn found(&self, EntryRange { entry, offsets }: EntryRange<'_>) -> SegmentRange {
+    fn unpack_range(&self, EntryRange { entry, offsets }: EntryRange<'_>) -> SegmentRange {
         SegmentRange { segment: self.unpack(entry), offsets }
     }
 
     /// Finds a segment that has the log's record at `offset`. The offsets of the result begin there.
     pub fn find(&self, log: &Lineage, offset: Offset) -> Option<SegmentRange> {
-        self.link_at(log, offset).map(|link| self.found(link))
+        self.entry_range_at(log, offset).map(|range| self.unpack_range(range))
     }
 
     /// Finds a segment that has a record of `epoch` at `offset`, for a follower that lacks the leader's
@@ -64,24 +64,24 @@ impl PartitionSegments {
     /// Returns the log's segments from `from` on, without overlaps. Offsets that no segment has are skipped,
     /// so readers must compare each start with the previous end.
     pub fn chain<'a>(&'a self, log: &'a Lineage, from: Offset) -> impl Iterator<Item = SegmentRange> + 'a {
-        self.links(log, from).map(|link| self.found(link))
+        self.entry_ranges(log, from).map(|range| self.unpack_range(range))
     }
 
     /// Returns the [`chain`](Self::chain) without allocations.
-    pub(crate) fn links<'a>(
+    pub(crate) fn entry_ranges<'a>(
         &'a self,
         log: &'a Lineage,
         from: Offset,
     ) -> impl Iterator<Item = EntryRange<'a>> {
         let first_from = move |offset: Offset| {
-            self.link_at(log, offset).or_else(|| {
+            self.entry_range_at(log, offset).or_else(|| {
                 let later = self
                     .entries_after(offset)
                     .filter(|entry| entry.shared_end(log) > offset.max(entry.usable_start(log)));
-                self.link_at(log, later.map(|entry| entry.usable_start(log)).min()?)
+                self.entry_range_at(log, later.map(|entry| entry.usable_start(log)).min()?)
             })
         };
-        std::iter::successors(first_from(from), move |link| first_from(link.offsets.end))
+        std::iter::successors(first_from(from), move |range| first_from(range.offsets.end))
     }
 
     /// Returns the first offset in `offsets` at which no segment holds the log's record. Iterates over all
@@ -89,8 +89,8 @@ impl PartitionSegments {
     pub fn first_gap(&self, log: &Lineage, offsets: Range<Offset>) -> Option<Offset> {
         let mut next = offsets.start;
         while next < offsets.end {
-            let Some(link) = self.link_at(log, next) else { return Some(next) };
-            next = link.offsets.end;
+            let Some(range) = self.entry_range_at(log, next) else { return Some(next) };
+            next = range.offsets.end;
         }
         None
     }

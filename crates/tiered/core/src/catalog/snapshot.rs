@@ -70,10 +70,10 @@ impl From<TryGetError> for FormatError {
 
 impl Catalog {
     /// Encodes a snapshot, reusing the allocation of `out`.
-    pub fn to_snapshot(&self, head: &SnapshotHeader, mut out: Vec<u8>) -> Vec<u8> {
+    pub fn to_snapshot(&self, header: &SnapshotHeader, mut out: Vec<u8>) -> Vec<u8> {
         out.clear();
         out.put_u8(VERSION);
-        write_head(&mut out, head);
+        write_header(&mut out, header);
         self.partitions.values().for_each(|segments| write_segments(&mut out, segments));
         out.put_u32(crc32c::crc32c(&out));
         out
@@ -87,27 +87,27 @@ impl Catalog {
         let (mut body, mut checksum) = bytes.split_at(bytes.len().saturating_sub(size_of::<u32>()));
         require(checksum.try_get_u32()? == crc32c::crc32c(body), "the checksum is wrong")?;
         require(body.try_get_u8()? == VERSION, "another version of Ottla wrote the snapshot")?;
-        let head = read_head(&mut body)?;
+        let header = read_header(&mut body)?;
         let mut catalog = Self::default();
         while !body.is_empty() {
             let segments = read_segments(&mut body)?;
             catalog.partitions.insert(segments.partition, segments);
         }
-        Ok((head, catalog))
+        Ok((header, catalog))
     }
 }
 
-fn write_head(out: &mut Vec<u8>, head: &SnapshotHeader) {
-    write_partition(out, head.source);
-    out.put_i32(head.partitions);
-    out.put_i64(head.last.base);
-    out.put_i64(head.last.next);
-    out.put_i32(head.last.epoch);
-    out.put_u32(head.last.crc);
-    out.put_i64(head.first_skipped.unwrap_or(-1));
+fn write_header(out: &mut Vec<u8>, header: &SnapshotHeader) {
+    write_partition(out, header.source);
+    out.put_i32(header.partitions);
+    out.put_i64(header.last.base);
+    out.put_i64(header.last.next);
+    out.put_i32(header.last.epoch);
+    out.put_u32(header.last.crc);
+    out.put_i64(header.first_skipped.unwrap_or(-1));
 }
 
-fn read_head(from: &mut &[u8]) -> Result<SnapshotHeader, FormatError> {
+fn read_header(from: &mut &[u8]) -> Result<SnapshotHeader, FormatError> {
     Ok(SnapshotHeader {
         source: read_partition(from)?,
         partitions: from.try_get_i32()?,

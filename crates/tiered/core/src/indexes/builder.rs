@@ -95,10 +95,10 @@ impl IndexBuilder {
         let bytes = all.concat();
         let [offsets, times, producers, epochs, aborted, digests_size] =
             all.map(|part| u32::try_from(part.len()).unwrap_or(u32::MAX));
-        let seal = Some(IndexChecksums { indexes_crc32c: crc32c::crc32c(&bytes), digests_size });
+        let checksums = Some(IndexChecksums { indexes_crc32c: crc32c::crc32c(&bytes), digests_size });
         EncodedIndexes {
             bytes: bytes.into(),
-            layout: IndexSizes { offsets, times, producers, epochs, aborted, seal },
+            layout: IndexSizes { offsets, times, producers, epochs, aborted, checksums },
         }
     }
 }

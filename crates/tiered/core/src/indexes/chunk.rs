@@ -159,18 +159,18 @@ impl Chunk {
         let mut at = 0;
         let mut lowest = self.offsets.start;
         let mut has_indexed = self.indexed.is_none();
-        let mut headers = self.digests.map(|(before, _)| before);
+        let mut running_digest = self.digests.map(|(before, _)| before);
         while at < bytes.len() {
             let header = self.check_batch(segment, bytes, at, lowest).map_err(|error| {
                 FormatError(format!("the batch at position {} is corrupt: {error}", start + at as u64))
             })?;
-            headers = headers.map(|earlier| digest(earlier, &bytes[at..]));
+            running_digest = running_digest.map(|earlier| digest(earlier, &bytes[at..]));
             has_indexed |= self.indexed.is_some_and(|offset| ends_at(&header, offset));
             each(at, &header);
             at += header.size_in_bytes();
             lowest = header.next_offset();
         }
-        if !has_indexed || headers != self.digests.map(|(_, after)| after) {
+        if !has_indexed || running_digest != self.digests.map(|(_, after)| after) {
             return Err(FormatError(format!("the batches at {start}..{end} do not match the index")));
         }
         Ok(())
@@ -207,7 +207,7 @@ fn has_known_epoch(segment: &RemoteSegment, header: &BatchHeader) -> bool {
     let begun = segment.epochs.partition_point(|(_, start)| *start <= header.last_offset());
     match segment.epochs[..begun].last() {
         // Batches that were converted from older formats have no epoch.
-        Some((known, _)) => epoch == *known || epoch == -1,
+        Some((segment_epoch, _)) => epoch == *segment_epoch || epoch == -1,
         // The batch precedes the segment's first epoch entry, because the log start was inside the segment at
         // the time of the upload.
         None => segment.epochs.first().is_none_or(|(first, _)| (-1..=*first).contains(&epoch)),

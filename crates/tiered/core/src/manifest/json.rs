@@ -105,16 +105,16 @@ impl SegmentIndexes {
     }
 
     /// Returns the sizes of the parts. The parts must follow each other without gaps.
-    pub(super) fn layout(&self, seal: Option<IndexChecksums>) -> Result<IndexSizes, FormatError> {
+    pub(super) fn layout(&self, checksums: Option<IndexChecksums>) -> Result<IndexSizes, FormatError> {
         let mut end = 0;
-        let places = [self.offset, self.timestamp, self.producer_snapshot, self.leader_epoch];
-        for place in places.into_iter().chain(self.transaction) {
-            require(place.position == end, "the manifest's indexes overlap or have gaps")?;
-            end += u64::from(place.size);
+        let locations = [self.offset, self.timestamp, self.producer_snapshot, self.leader_epoch];
+        for location in locations.into_iter().chain(self.transaction) {
+            require(location.position == end, "the manifest's indexes overlap or have gaps")?;
+            end += u64::from(location.size);
         }
-        let [offsets, times, producers, epochs] = places.map(|place| place.size);
-        let aborted = self.transaction.map_or(0, |place| place.size);
-        Ok(IndexSizes { offsets, times, producers, epochs, aborted, seal })
+        let [offsets, times, producers, epochs] = locations.map(|location| location.size);
+        let aborted = self.transaction.map_or(0, |location| location.size);
+        Ok(IndexSizes { offsets, times, producers, epochs, aborted, checksums })
     }
 }
 
@@ -162,7 +162,7 @@ struct TopicPartition {
 impl Metadata {
     pub(super) fn of(
         segment: &RemoteSegment,
-        seal: Option<IndexChecksums>,
+        checksums: Option<IndexChecksums>,
         generation: Option<Generation>,
     ) -> Self {
         let TopicPartitionId { topic, partition } = segment.partition;
@@ -177,7 +177,7 @@ impl Metadata {
             event_timestamp_ms: segment.started.0,
             segment_leader_epochs: segment.epochs.iter().copied().collect(),
             txn_idx_empty: segment.has_no_aborts,
-            ottla: seal,
+            ottla: checksums,
             ottla_generation: generation,
         }
     }

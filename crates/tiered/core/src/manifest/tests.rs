@@ -34,8 +34,8 @@ fn reads_manifests_of_the_plug_in() {
 /// Version 1.0.0 of the plug-in was able to read a manifest with an `ottla` object in this position.
 #[test]
 fn writes_the_manifest_of_the_plug_in_with_a_seal() {
-    let seal = Some(IndexChecksums { indexes_crc32c: u32::MAX, digests_size: 4 });
-    let layout = IndexSizes { seal, ..decode(PLAIN_MANIFEST).layout };
+    let checksums = Some(IndexChecksums { indexes_crc32c: u32::MAX, digests_size: 4 });
+    let layout = IndexSizes { checksums, ..decode(PLAIN_MANIFEST).layout };
     let json = Manifest::encode(&segment(), &EncodedIndexes { bytes: Bytes::new(), layout }, None);
     let sealed = r#"true,"ottla":{"indexesCrc32c":4294967295,"digestsSize":4}}}"#;
     assert_eq!(json, PLAIN_MANIFEST.replace("true}}", sealed));

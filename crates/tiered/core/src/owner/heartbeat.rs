@@ -96,36 +96,36 @@ pub struct CloneWatch {
     process: u64,
     /// The heartbeat that another process had left before the first write of this one.
     previous: Option<Heartbeat>,
-    clones: CloneStatus,
+    status: CloneStatus,
     /// Time from which a read that finds no write of another process shows that there is no clone.
     until: Millis,
 }
 
 impl CloneWatch {
     /// Starts watching, given the heartbeat that `process` found before its first write.
-    pub fn new(process: u64, found: Option<Heartbeat>, now: Millis) -> Self {
-        let previous = found.filter(|found| found.process != process);
-        let clones = if previous.is_some() { CloneStatus::Unknown } else { CloneStatus::Absent };
-        Self { process, previous, clones, until: now.plus(silence_ms(previous.as_ref())) }
+    pub fn new(process: u64, stored: Option<Heartbeat>, now: Millis) -> Self {
+        let previous = stored.filter(|stored| stored.process != process);
+        let status = if previous.is_some() { CloneStatus::Unknown } else { CloneStatus::Absent };
+        Self { process, previous, status, until: now.plus(silence_ms(previous.as_ref())) }
     }
 
     /// Records the result of a read that began at `now`.
-    pub fn note(&mut self, found: Option<Heartbeat>, now: Millis) {
-        match found.filter(|found| found.process != self.process && Some(*found) != self.previous) {
+    pub fn record_read(&mut self, stored: Option<Heartbeat>, now: Millis) {
+        match stored.filter(|stored| stored.process != self.process && Some(*stored) != self.previous) {
             Some(other) => {
                 let is_previous = self.previous.is_some_and(|previous| previous.process == other.process);
-                self.clones = if is_previous { CloneStatus::This } else { CloneStatus::Other };
+                self.status = if is_previous { CloneStatus::This } else { CloneStatus::Other };
                 // Wait twice as long, because this process may overwrite some of the other's heartbeats
                 // without seeing them.
                 self.until = now.plus(2 * silence_ms(Some(&other)));
             }
-            None if now >= self.until => self.clones = CloneStatus::Absent,
+            None if now >= self.until => self.status = CloneStatus::Absent,
             None => {}
         }
     }
 
     /// Returns what is known about clones after the last read.
     pub fn clones(&self) -> CloneStatus {
-        self.clones
+        self.status
     }
 }

@@ -95,9 +95,9 @@ fn sees_old_metadata_only_when_configs_are_lost() {
 #[test]
 fn rules_out_clone_when_previous_process_is_silent() {
     let mut watch = CloneWatch::new(2, heartbeat(1, 5), Millis(0));
-    watch.note(heartbeat(1, 5), Millis(3999));
+    watch.record_read(heartbeat(1, 5), Millis(3999));
     assert_eq!(watch.clones(), CloneStatus::Unknown);
-    watch.note(heartbeat(2, 1), Millis(4000));
+    watch.record_read(heartbeat(2, 1), Millis(4000));
     assert_eq!(watch.clones(), CloneStatus::Absent);
 }
 
@@ -105,10 +105,10 @@ fn rules_out_clone_when_previous_process_is_silent() {
 fn blames_later_process_when_two_write_one_heartbeat() {
     let mut first = CloneWatch::new(1, None, Millis(0));
     let mut second = CloneWatch::new(2, heartbeat(1, 5), Millis(0));
-    first.note(heartbeat(2, 1), Millis(500));
-    second.note(heartbeat(1, 6), Millis(1000));
-    first.note(heartbeat(1, 6), Millis(8499));
+    first.record_read(heartbeat(2, 1), Millis(500));
+    second.record_read(heartbeat(1, 6), Millis(1000));
+    first.record_read(heartbeat(1, 6), Millis(8499));
     assert_eq!([first.clones(), second.clones()], [CloneStatus::Other, CloneStatus::This]);
-    first.note(heartbeat(1, 7), Millis(8500));
+    first.record_read(heartbeat(1, 7), Millis(8500));
     assert_eq!(first.clones(), CloneStatus::Absent);
 }

@@ -40,24 +40,24 @@ impl PartitionInventory {
     /// offsets.
     pub fn intact_segments(
         &self,
-        known: &PartitionSegments,
+        catalog: &PartitionSegments,
         active_base: Offset,
     ) -> Result<Vec<RemoteSegment>, &str> {
         let marked = self.listed.iter().filter(|objects| objects.marked.is_some());
         let marked: HashSet<_> = marked.map(|objects| objects.id).collect();
-        let finished = known.finished().filter(|one| !self.lacks(one) && !marked.contains(&one.id));
-        let whole: Vec<_> =
+        let finished = catalog.finished().filter(|one| !self.lacks(one) && !marked.contains(&one.id));
+        let intact: Vec<_> =
             finished.map(Arc::unwrap_or_clone).chain(self.scan.intact.iter().cloned()).collect();
-        let end = whole.iter().map(|segment| segment.offsets.end).fold(active_base, Offset::max);
+        let end = intact.iter().map(|segment| segment.offsets.end).fold(active_base, Offset::max);
         match self.scan.corrupt.iter().find(|(objects, _)| objects.base >= end && objects.marked.is_none()) {
             Some((_, corruption)) => Err(corruption),
-            None => Ok(whole),
+            None => Ok(intact),
         }
     }
 
     /// Returns the end of the deleted segments, also of those that only the bucket knows.
-    pub fn deleted_end(&self, known: &PartitionSegments) -> Offset {
-        self.scan.marked.iter().map(|segment| segment.offsets.end).fold(known.deleted_end(), Offset::max)
+    pub fn deleted_end(&self, catalog: &PartitionSegments) -> Offset {
+        self.scan.marked.iter().map(|segment| segment.offsets.end).fold(catalog.deleted_end(), Offset::max)
     }
 }
 
@@ -65,13 +65,13 @@ impl PartitionInventory {
 ///
 /// A leader can finish an upload just after an unclean election has deposed it. If a later, cleanly elected
 /// leader continued after that segment, it would commit records that the other in-sync replicas lack.
-pub fn drop_late_copies(
+pub fn drop_late_uploads(
     pending_leader: &PendingLeaderLog,
     epoch: LeaderEpoch,
-    whole: &mut Vec<RemoteSegment>,
+    intact: &mut Vec<RemoteSegment>,
 ) {
     if pending_leader.is_current {
-        whole.retain(|segment| {
+        intact.retain(|segment| {
             segment.offsets.end <= pending_leader.lineage.log_end || position(segment).0 >= epoch
         });
     }
@@ -82,11 +82,11 @@ pub fn drop_late_copies(
 pub fn plan<'a>(
     pending_leader: &PendingLeaderLog,
     epoch: LeaderEpoch,
-    whole: &'a [RemoteSegment],
+    intact: &'a [RemoteSegment],
     deleted_end: Offset,
 ) -> PendingLeaderStep<'a> {
     let log = &pending_leader.lineage;
-    match next_step(log, pending_leader.is_incomplete, epoch, whole) {
+    match next_step(log, pending_leader.is_incomplete, epoch, intact) {
         PendingLeaderStep::Lead if log.log_start == log.log_end && log.log_end < deleted_end => {
             PendingLeaderStep::StartAt(deleted_end)
         }
@@ -94,7 +94,7 @@ pub fn plan<'a>(
             let Some(lost_start) = pending_leader.lost_start else { return PendingLeaderStep::Lead };
             // Remote segments that are only missing keep their offsets, because an operator may restore them.
             let is_remote_part_deleted = log.log_start < lost_start && lost_start <= deleted_end;
-            match segment_before(log, lost_start, whole) {
+            match segment_before(log, lost_start, intact) {
                 Some(last) => PendingLeaderStep::AttachRemotePrefix(last),
                 None if is_remote_part_deleted => PendingLeaderStep::AdvanceStart(log.local_start),
                 None => PendingLeaderStep::Lead,
@@ -104,25 +104,25 @@ pub fn plan<'a>(
     }
 }
 
-/// Returns the remote prefix that replaces `log` in [`PendingLeaderStep::ContinueAfter`]. `known` has the
+/// Returns the remote prefix that replaces `log` in [`PendingLeaderStep::ContinueAfter`]. `catalog` has the
 /// partition's segments in the catalog.
 ///
 /// # Errors
 /// A gap in the remote segments for which the local log has the only copy of the records.
-pub fn resumed_head(
+pub fn resumed_prefix(
     log: &Lineage,
-    mut chain: RecoveredLog,
-    known: &PartitionSegments,
+    mut recovered: RecoveredLog,
+    catalog: &PartitionSegments,
     deleted_end: Offset,
 ) -> Result<RemotePrefix, Range<Offset>> {
-    if let Some(gap) = gap_with_local_records(log, &chain.gaps, deleted_end) {
+    if let Some(gap) = gap_with_local_records(log, &recovered.gaps, deleted_end) {
         return Err(gap.clone());
     }
     // If the catalog does not know the last segment, the cluster may be running on old disks and would hand
     // out producer ids again. Forget the producers, because a new producer's batches would otherwise be taken
     // for duplicates.
-    if chain.segments.last().and_then(|last| known.state(last.id)) != Some(SegmentState::CopyFinished) {
-        chain.head.producers.expire(Millis(0), i64::MIN);
+    if recovered.segments.last().and_then(|last| catalog.state(last.id)) != Some(SegmentState::CopyFinished) {
+        recovered.prefix.producers.expire(Millis(0), i64::MIN);
     }
-    Ok(chain.head)
+    Ok(recovered.prefix)
 }

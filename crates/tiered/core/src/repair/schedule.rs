@@ -20,7 +20,7 @@ pub struct GapCheckKey {
 /// The scrubs of one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct ScrubSchedule {
-    basis: Option<GapCheckKey>,
+    last_check: Option<GapCheckKey>,
     has_new_gap: bool,
     missing: usize,
     since: Millis,
@@ -31,12 +31,12 @@ pub struct ScrubSchedule {
 impl ScrubSchedule {
     /// Creates the schedule of a partition that this broker leads from `now` on.
     pub fn new(now: Millis, random: u64) -> Self {
-        Self { basis: None, has_new_gap: false, missing: 0, since: now, jitter: Some(random) }
+        Self { last_check: None, has_new_gap: false, missing: 0, since: now, jitter: Some(random) }
     }
 
-    /// Checks for a gap, but only if `basis` has changed, because `has_gap` iterates over all segments.
-    pub fn check_for_gap(&mut self, basis: GapCheckKey, has_gap: impl FnOnce() -> bool) {
-        if self.basis.replace(basis) != Some(basis) {
+    /// Checks for a gap, but only if `key` has changed, because `has_gap` iterates over all segments.
+    pub fn check_for_gap(&mut self, key: GapCheckKey, has_gap: impl FnOnce() -> bool) {
+        if self.last_check.replace(key) != Some(key) {
             self.has_new_gap = has_gap();
         }
     }
@@ -62,11 +62,12 @@ impl ScrubSchedule {
         self.has_new_gap || now.since(self.since) >= pause_ms
     }
 
-    /// Records the end of a scrub that began under the conditions `basis`. If they have changed since then,
+    /// Records the end of a scrub that began under the conditions `key`. If they have changed since then,
     /// the scrub does not count.
-    pub fn scrubbed(&mut self, basis: GapCheckKey, missing: usize, now: Millis) {
-        if self.basis == Some(basis) {
-            *self = Self { basis: self.basis, has_new_gap: false, missing, since: now, jitter: None };
+    pub fn on_scrub_finished(&mut self, key: GapCheckKey, missing: usize, now: Millis) {
+        if self.last_check == Some(key) {
+            *self =
+                Self { last_check: self.last_check, has_new_gap: false, missing, since: now, jitter: None };
         }
     }
 }

@@ -60,7 +60,7 @@ fn finds_head_when_the_first_files_are_lost() {
     let whole = [segment(0..10, 1), segment(10..30, 1), segment(10..20, 3), segment(10..20, 5)];
     let lost = log(&[(4, 15)], 15..40);
     assert_eq!(segment_before(&lost, 0, &whole), Some(&whole[2]));
-    let head = RecoveredLog::head_of(&lost, 15, &whole, &whole[2], &[(1, 0)], Default::default());
+    let head = RecoveredLog::prefix_of(&lost, 15, &whole, &whole[2], &[(1, 0)], Default::default());
     assert_eq!((head.log_start, head.local_start), (0, 15));
     assert_eq!(head.epochs.entries(), [(1, 0), (3, 10)]);
 }
@@ -70,7 +70,7 @@ fn keeps_earlier_copies_when_a_lost_file_has_none() {
     let whole = [segment(0..10, 1), segment(10..20, 1), segment(30..35, 4)];
     let lost = log(&[(4, 30)], 30..40);
     assert_eq!(segment_before(&lost, 0, &whole), Some(&whole[1]));
-    let head = RecoveredLog::head_of(&lost, 30, &whole, &whole[1], &[(1, 0)], Default::default());
+    let head = RecoveredLog::prefix_of(&lost, 30, &whole, &whole[1], &[(1, 0)], Default::default());
     assert_eq!((head.log_start, head.local_start), (0, 20));
     assert_eq!(segment_before(&lost, 25, &whole), None, "the offsets 20 to 24 were in the bucket");
 }
@@ -80,7 +80,7 @@ fn attaches_head_when_the_oldest_remote_segments_are_gone() {
     let whole = [segment(10..25, 3)];
     let lost = log(&[(4, 30)], 30..40);
     let head = |log_start, epochs: &[(LeaderEpoch, Offset)]| {
-        let head = RecoveredLog::head_of(&lost, log_start, &whole, &whole[0], epochs, Default::default());
+        let head = RecoveredLog::prefix_of(&lost, log_start, &whole, &whole[0], epochs, Default::default());
         (head.log_start..head.local_start, head.epochs.entries().to_vec())
     };
     assert_eq!(head(2, &[(1, 0), (3, 8)]), (2..25, vec![(1, 2), (3, 8)]), "they may be restored");
@@ -160,11 +160,11 @@ fn scrubs_again_when_catalog_is_reset_during_a_scrub() {
     schedule.check_for_gap(basis(0), || panic!("the segments are walked twice"));
     assert_eq!(due_at(&schedule), Some(40));
     schedule.check_for_gap(basis(1), || true);
-    schedule.scrubbed(basis(0), 0, Millis(0));
+    schedule.on_scrub_finished(basis(0), 0, Millis(0));
     assert_eq!(due_at(&schedule), Some(0));
-    schedule.scrubbed(basis(1), 1, Millis(0));
+    schedule.on_scrub_finished(basis(1), 1, Millis(0));
     assert_eq!(due_at(&schedule), Some(20));
-    schedule.scrubbed(basis(1), 0, Millis(0));
+    schedule.on_scrub_finished(basis(1), 0, Millis(0));
     assert_eq!(due_at(&schedule), Some(100));
 }
 
@@ -175,7 +175,7 @@ fn ignores_a_late_copy_only_after_a_clean_election() {
         let lineage = log(&[(1, 0)], 10..10);
         let pending_leader = PendingLeaderLog { lineage, is_incomplete: true, is_current, lost_start: None };
         let mut whole = copies.to_vec();
-        drop_late_copies(&pending_leader, 4, &mut whole);
+        drop_late_uploads(&pending_leader, 4, &mut whole);
         assert_eq!(plan(&pending_leader, 4, &whole, 0), PendingLeaderStep::ContinueAfter(last));
     }
 }
@@ -254,8 +254,12 @@ fn forgets_producers_only_when_the_last_copy_is_unknown() {
         || RecoveredLog::new(vec![segment(0..10, 1), segment(20..30, 1)], &[(1, 0)], producers.clone(), 0..0);
     for (copies, kept) in [(0, 0), (1, 0), (2, 1)] {
         let known = rebuilt(&log(&[(1, 0)], 30..30), &chain().segments[..copies], &[]);
-        let head = resumed_head(&log(&[(1, 0)], 0..10), chain(), &known, 0).expect("no record is only local");
+        let head =
+            resumed_prefix(&log(&[(1, 0)], 0..10), chain(), &known, 0).expect("no record is only local");
         assert_eq!((head.local_start, head.producers.len()), (30, kept));
     }
-    assert_eq!(resumed_head(&log(&[(1, 0)], 0..11), chain(), &PartitionSegments::default(), 0), Err(10..20));
+    assert_eq!(
+        resumed_prefix(&log(&[(1, 0)], 0..11), chain(), &PartitionSegments::default(), 0),
+        Err(10..20)
+    );
 }

@@ -19,7 +19,7 @@ pub struct RecoveredLog {
     /// All intact segments, including superseded and expired ones, which the new leader deletes.
     pub segments: Vec<RemoteSegment>,
     /// The remote part of the new log. Its local start is the end of the restored records.
-    pub head: RemotePrefix,
+    pub prefix: RemotePrefix,
     /// Offsets between the log start and the end that no segment has.
     pub gaps: Vec<Range<Offset>>,
     /// Offsets at the start of the log that no segment holds, although the backup does not record their
@@ -55,37 +55,37 @@ impl RecoveredLog {
         // backup.
         let log_start = epochs.first().map_or(remote.start, |(_, start)| remote.start.max(*start));
         let end = segments.last().map_or(0, |last| last.offsets.end).max(log_start);
-        let head = RemotePrefix::empty_at(end);
-        let mut chain = Self { segments, head, absent: log_start..remote.end, ..Self::default() };
+        let prefix = RemotePrefix::empty_at(end);
+        let mut recovered = Self { segments, prefix, absent: log_start..remote.end, ..Self::default() };
         if log_start >= end {
-            return chain;
+            return recovered;
         }
-        let Some(last) = chain.segments.last() else { return chain };
+        let Some(last) = recovered.segments.last() else { return recovered };
 
         let mut epochs = LeaderEpochs::new(epochs.iter().chain(&last.epochs).copied());
         epochs.truncate_to(end);
         let mut lineage = Lineage { epochs, log_start, local_start: end, log_end: end };
         let mut catalog = Catalog::default();
-        chain.records().for_each(|record| catalog.apply(record));
-        let links: Vec<_> = catalog.of(last.partition).chain(&lineage, log_start).collect();
+        recovered.records().for_each(|record| catalog.apply(record));
+        let ranges: Vec<_> = catalog.of(last.partition).chain(&lineage, log_start).collect();
 
         // Missing segments at the beginning may have expired since the backup.
-        chain.absent.end = links.first().map_or(log_start, |first| first.offsets.start);
-        let log_start = chain.absent.end;
+        recovered.absent.end = ranges.first().map_or(log_start, |first| first.offsets.start);
+        let log_start = recovered.absent.end;
         let mut next = log_start;
-        for link in &links {
-            chain.gaps.extend((next < link.offsets.start).then_some(next..link.offsets.start));
-            let size = u64::from(link.segment.size);
-            let newest = Millis(link.segment.max_timestamp);
-            chain.stored.push(RetentionSegment { base: link.offsets.start, size, newest });
-            chain.bytes += size;
-            chain.newest_record = chain.newest_record.max(Some(newest));
-            next = link.offsets.end;
+        for range in &ranges {
+            recovered.gaps.extend((next < range.offsets.start).then_some(next..range.offsets.start));
+            let size = u64::from(range.segment.size);
+            let newest = Millis(range.segment.max_timestamp);
+            recovered.stored.push(RetentionSegment { base: range.offsets.start, size, newest });
+            recovered.bytes += size;
+            recovered.newest_record = recovered.newest_record.max(Some(newest));
+            next = range.offsets.end;
         }
-        chain.gaps.extend((next < end).then_some(next..end));
+        recovered.gaps.extend((next < end).then_some(next..end));
         lineage.epochs.advance_start(log_start);
-        chain.head = RemotePrefix { log_start, local_start: end, epochs: lineage.epochs, producers };
-        chain
+        recovered.prefix = RemotePrefix { log_start, local_start: end, epochs: lineage.epochs, producers };
+        recovered
     }
 
     /// Returns the remote part of `log`, which may end within the segment `last`. `epochs` and `producers`
@@ -94,36 +94,37 @@ impl RecoveredLog {
     /// The replica keeps its `log_start` even if the oldest segments are missing, because an operator may
     /// restore them. If they have expired, it moves the log start once it leads. The remote part begins later
     /// only if the leader that uploaded `last` had already deleted the earlier records.
-    pub fn head_of(
+    pub fn prefix_of(
         log: &Lineage,
         log_start: Offset,
-        whole: &[RemoteSegment],
+        intact: &[RemoteSegment],
         last: &RemoteSegment,
         epochs: &[(LeaderEpoch, Offset)],
         producers: ProducerTable,
     ) -> RemotePrefix {
-        let mut cut = last.clone();
-        cut.offsets.end = last.offsets.end.min(log.local_start);
-        cut.epochs.retain(|(_, first)| *first < log.local_start);
-        let segments = whole.iter().filter(|one| one.id != last.id).cloned().chain([cut]).collect();
+        let mut truncated = last.clone();
+        truncated.offsets.end = last.offsets.end.min(log.local_start);
+        truncated.epochs.retain(|(_, first)| *first < log.local_start);
+        let segments = intact.iter().filter(|one| one.id != last.id).cloned().chain([truncated]).collect();
         let remote = log.log_start..log.local_start;
-        let Self { mut head, absent, .. } = Self::new(segments, epochs, producers, remote);
+        let Self { mut prefix, absent, .. } = Self::new(segments, epochs, producers, remote);
         let kept_start = absent.start.max(log_start);
-        if kept_start < head.log_start {
-            let earlier = epochs.iter().filter(|(_, first)| *first < head.log_start);
-            head.epochs = LeaderEpochs::new(earlier.chain(head.epochs.entries()).copied());
-            head.epochs.advance_start(kept_start);
-            head.log_start = kept_start;
+        if kept_start < prefix.log_start {
+            let earlier = epochs.iter().filter(|(_, first)| *first < prefix.log_start);
+            prefix.epochs = LeaderEpochs::new(earlier.chain(prefix.epochs.entries()).copied());
+            prefix.epochs.advance_start(kept_start);
+            prefix.log_start = kept_start;
         }
-        head
+        prefix
     }
 
     /// Moves the log start back, as far as the segments reach without a gap.
     #[must_use]
     pub fn with_deleted_records(self) -> Self {
-        let mut backwards: Vec<_> = self.head.epochs.entries().iter().rev().copied().collect();
+        let mut backwards: Vec<_> = self.prefix.epochs.entries().iter().rev().copied().collect();
         for segment in self.segments.iter().rev() {
-            let (epoch, start) = backwards.last().copied().unwrap_or((LeaderEpoch::MAX, self.head.log_start));
+            let (epoch, start) =
+                backwards.last().copied().unwrap_or((LeaderEpoch::MAX, self.prefix.log_start));
             if segment.epoch_of(start - 1).is_some_and(|before| before <= epoch) {
                 backwards.extend(segment.epochs.iter().rev().filter(|(_, first)| *first < start));
             }
@@ -132,20 +133,21 @@ impl RecoveredLog {
         epochs.dedup_by_key(|(epoch, _)| *epoch);
         Self {
             newest_epoch: self.newest_epoch,
-            ..Self::new(self.segments, &epochs, self.head.producers, 0..0)
+            ..Self::new(self.segments, &epochs, self.prefix.producers, 0..0)
         }
     }
 
     /// Returns the number of segments with records that a later leader has replaced.
     pub fn replaced(&self) -> usize {
-        let RemotePrefix { log_start, local_start, .. } = self.head;
-        let log = Lineage { epochs: self.head.epochs.clone(), log_start, local_start, log_end: local_start };
+        let RemotePrefix { log_start, local_start, .. } = self.prefix;
+        let log =
+            Lineage { epochs: self.prefix.epochs.clone(), log_start, local_start, log_end: local_start };
         self.segments.iter().filter(|one| one.offsets.end > log_start.max(one.shared_end(&log))).count()
     }
 
     /// Returns the offsets that retention deletes at the wall clock `now`. They may be none.
     pub fn expiring(&self, limits: RetentionLimits, now: Millis) -> Range<Offset> {
-        let RemotePrefix { log_start, local_start: end, .. } = self.head;
+        let RemotePrefix { log_start, local_start: end, .. } = self.prefix;
         let active = RetentionSegment { base: end, size: 0, newest: Millis(i64::MAX) };
         let segments = [&self.stored[..], &[active]].concat();
         let log = RetentionLog { segments: &segments, log_start, log_end: end, high_watermark: end };

@@ -38,7 +38,7 @@ fn chain(
 /// Returns the offsets of a log, and the first and last offset of its gaps.
 fn shape(chain: &RecoveredLog) -> (Range<Offset>, Vec<(Offset, Offset)>) {
     let gaps = chain.gaps.iter().map(|gap| (gap.start, gap.end - 1));
-    (chain.head.log_start..chain.head.local_start, gaps.collect())
+    (chain.prefix.log_start..chain.prefix.local_start, gaps.collect())
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn starts_log_at_the_greatest_known_start() {
     assert_eq!(shape(&chain(segments(), &[(1, 22)], 15)), (22..30, vec![]), "from the epochs");
     assert_eq!(shape(&chain(segments(), &[(1, 0)], 40)), (40..40, vec![]), "all are deleted");
     assert_eq!(shape(&chain(Vec::new(), &[], 7)), (7..7, vec![]));
-    assert_eq!(chain(segments(), &[(1, 0)], 15).head.epochs.entries(), [(1, 15)]);
+    assert_eq!(chain(segments(), &[(1, 0)], 15).prefix.epochs.entries(), [(1, 15)]);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn moves_start_back_when_deleted_records_are_wanted() {
     let segments = vec![segment(0..5, 1), segment(10..20, 1), segment(20..30, 2), segment(30..40, 2)];
     let found = chain(segments, &[(2, 33)], 0).with_deleted_records();
     assert_eq!(shape(&found), (10..40, vec![]));
-    assert_eq!(found.head.epochs.entries(), [(1, 10), (2, 20)]);
+    assert_eq!(found.prefix.epochs.entries(), [(1, 10), (2, 20)]);
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub struct Sweep<'a> {
     /// An unfinished upload that began before this time is considered failed.
     pub abandoned_before: Millis,
     /// Tells whether the leader has verified that the objects of an unfinished upload are intact.
-    pub is_whole: &'a dyn Fn(SegmentId) -> bool,
+    pub is_intact: &'a dyn Fn(SegmentId) -> bool,
 }
 
 /// The result of retention in a tiered partition.
@@ -84,7 +84,7 @@ impl Sweep<'_> {
     fn obsolete(&self, log: &Lineage) -> Vec<Arc<RemoteSegment>> {
         let all = self.segments.obsolete(log, self.leader_epoch, self.abandoned_before);
         let is_spared =
-            |one: &RemoteSegment| (self.is_whole)(one.id) && self.segments.is_kept_if_intact(log, one);
+            |one: &RemoteSegment| (self.is_intact)(one.id) && self.segments.is_kept_if_intact(log, one);
         all.into_iter().map(|(segment, _)| segment).filter(|segment| !is_spared(segment)).collect()
     }
 }

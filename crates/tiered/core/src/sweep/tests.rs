@@ -78,7 +78,7 @@ fn deletes_segment_only_when_its_marker_is_old() {
     let mut markers = DeletionMarkers::default();
     assert_eq!(markers.due(catalog.of(PARTITION), at(5000)).len(), 1);
     assert_eq!([at(5000), OFF].map(|grace| markers.allows_deletion(id, grace)), [false, true]);
-    markers.note(id, Millis(1000));
+    markers.record(id, Millis(1000));
     assert_eq!([1099, 1100].map(|now| markers.due(catalog.of(PARTITION), at(now)).len()), [0, 1]);
     assert_eq!([1099, 1100].map(|now| markers.allows_deletion(id, at(now))), [false, true]);
 }
@@ -113,7 +113,7 @@ fn sweep(catalog: &Catalog) -> Sweep<'_> {
         segments: catalog.of(PARTITION),
         leader_epoch: 2,
         abandoned_before: Millis(1),
-        is_whole: &|_| false,
+        is_intact: &|_| false,
     }
 }
 
@@ -154,7 +154,7 @@ fn spares_replaced_copy_when_it_is_whole_and_live() {
     let id = SegmentId(uuid::Uuid::from_u128(7));
     catalog.apply(SegmentRecord::Added(RemoteSegment { id, ..RemoteSegment::clone(&finished) }));
     let goes = |log_start, is_whole: bool| {
-        let sweep = Sweep { is_whole: &|_| is_whole, ..sweep(&catalog) };
+        let sweep = Sweep { is_intact: &|_| is_whole, ..sweep(&catalog) };
         sweep.leftovers(&log_from(log_start), false).obsolete.iter().any(|segment| segment.id == id)
     };
     assert_eq!([goes(10, false), goes(10, true), goes(20, true)], [true, false, true]);

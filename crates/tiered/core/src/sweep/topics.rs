@@ -136,11 +136,11 @@ impl Notices {
         self.deletion().is_some() || self.is_purged()
     }
 
-    /// Returns the leader epoch with which the topic is undeleted. `known` is an epoch that the topic has
-    /// had.
-    pub fn undelete_epoch(&self, known: LeaderEpoch) -> LeaderEpoch {
+    /// Returns the leader epoch with which the topic is undeleted. `known_epoch` is an epoch that the topic
+    /// has had.
+    pub fn undelete_epoch(&self, known_epoch: LeaderEpoch) -> LeaderEpoch {
         let all = [self.deleted, self.purged, self.undeleted].into_iter().flatten();
-        all.map(|notice| notice.epoch).fold(known, LeaderEpoch::max).saturating_add(SKIPPED_EPOCHS)
+        all.map(|notice| notice.epoch).fold(known_epoch, LeaderEpoch::max).saturating_add(SKIPPED_EPOCHS)
     }
 
     /// Returns the epoch of the deletion that the broker has applied, unless that deletion was undone.

@@ -83,7 +83,7 @@ pub(super) struct TrackedPartition {
     /// transaction.
     pub(super) behind_since: Option<Millis>,
     /// `None` while this broker does not lead.
-    shape: Option<LogFingerprint>,
+    fingerprint: Option<LogFingerprint>,
     /// The offset that the last stable offset must reach before the next upload can begin. `None` once it
     /// has.
     awaited_stable: Option<Offset>,
@@ -104,7 +104,7 @@ impl TrackedPartition {
             next_check: Millis(0),
             jobs: Default::default(),
             behind_since: None,
-            shape: None,
+            fingerprint: None,
             awaited_stable: None,
             empty_at: None,
             first_seen: BTreeMap::new(),
@@ -125,7 +125,7 @@ impl TrackedPartition {
     /// Clears the state that only a leader needs. Any remaining jobs end by themselves.
     pub(super) fn clear_leader_state(&mut self, shared: &JobContext) {
         self.jobs.iter_mut().for_each(|job| job.failures = 0);
-        if self.shape.take().is_some() {
+        if self.fingerprint.take().is_some() {
             self.behind_since = None;
             self.has_updated_first_seen = false;
             self.first_seen.clear();
@@ -138,15 +138,16 @@ impl TrackedPartition {
     /// that were queued.
     pub(super) fn evaluate_if_due(&mut self, shared: &JobContext, now: Millis) -> Vec<JobKind> {
         let view = self.replica.view();
-        let shape = Some((view.leader_epoch, self.replica.segment_count(), view.log_start, view.local_start));
+        let fingerprint =
+            Some((view.leader_epoch, self.replica.segment_count(), view.log_start, view.local_start));
         let is_due = now >= self.next_check
-            || shape != self.shape
+            || fingerprint != self.fingerprint
             || self.awaited_stable.is_some_and(|offset| view.last_stable_offset >= offset)
             || self.empty_at.is_some_and(|end| view.log_end > end);
         if !is_due {
             return Vec::new();
         }
-        self.shape = shape;
+        self.fingerprint = fingerprint;
         self.awaited_stable = None;
         self.empty_at = None;
         self.next_check = now.plus(TICK_MS);
@@ -158,12 +159,13 @@ impl TrackedPartition {
             let [copy, expiry] = self.evaluate(shared, segments, &log, tiering, now);
             let config = shared.replicas.config();
             let schedule = scrub::schedule(shared, id, segments, &log, now);
-            let scrubs =
+            let is_scrub_due =
                 schedule.is_due(now, config.remote.scrub_interval_ms, config.remote.task_interval_ms);
             // Expiry waits for a running scrub. It would mistake the scrub's slow upload for a failed one,
             // because other segments in the catalog hold the same records.
-            let waits = schedule.has_new_gap() || self.jobs[JobKind::Scrub as usize].stage == Stage::Running;
-            [copy, if waits { None } else { expiry }, scrubs.then_some(Work::Scrub)]
+            let must_expiry_wait =
+                schedule.has_new_gap() || self.jobs[JobKind::Scrub as usize].stage == Stage::Running;
+            [copy, if must_expiry_wait { None } else { expiry }, is_scrub_due.then_some(Work::Scrub)]
         });
         let works = JobKind::ALL.into_iter().zip(works.unwrap_or_default());
         works
@@ -196,9 +198,9 @@ impl TrackedPartition {
         if !std::mem::replace(&mut self.has_updated_first_seen, tiering.uploads_enabled)
             && log.leader_epoch > 0
         {
-            self.inherit(uncopied, max_delay_ms, wall, now);
+            self.estimate_first_seen(uncopied, max_delay_ms, wall, now);
         }
-        self.note(uncopied, log, now);
+        self.record_uncopied(uncopied, log, now);
         let oldest = self.first_seen.first_key_value().map(|(base, seen)| (*base, *seen));
         let deadline = if max_delay_ms >= 0 { oldest.map(|(_, seen)| seen.plus(max_delay_ms)) } else { None };
         let is_overdue = deadline.is_some_and(|deadline| deadline <= now);
@@ -234,7 +236,13 @@ impl TrackedPartition {
 
     /// Estimates the waiting times from the timestamps of the segments' first records, so that an election
     /// does not reset them.
-    fn inherit(&mut self, uncopied: &[RetentionSegment], max_delay_ms: i64, wall: Millis, now: Millis) {
+    fn estimate_first_seen(
+        &mut self,
+        uncopied: &[RetentionSegment],
+        max_delay_ms: i64,
+        wall: Millis,
+        now: Millis,
+    ) {
         let first_timestamps = self.replica.first_timestamps();
         let seen = |one: &RetentionSegment| {
             let first = first_timestamps.get(&one.base).copied();
@@ -245,7 +253,7 @@ impl TrackedPartition {
 
     /// Records when each waiting segment was first seen, and the offsets at which the partition must be
     /// evaluated again.
-    fn note(&mut self, uncopied: &[RetentionSegment], log: &LeaderLog, now: Millis) {
+    fn record_uncopied(&mut self, uncopied: &[RetentionSegment], log: &LeaderLog, now: Millis) {
         let log_end = log.lineage.log_end;
         let filled = uncopied.iter().map(|segment| segment.base).filter(|base| *base < log_end);
         self.first_seen =

@@ -38,21 +38,21 @@ impl Subscriber for RemoteMetadataLog {
     }
 
     async fn advance(&self, source: &Source) -> Result<(), String> {
-        let followed = self.followed();
-        let parts = || source.indexes.iter().map(|&index| (index, followed.part(index).read()));
+        let catalogs = self.catalogs();
+        let states = || source.indexes.iter().map(|&index| (index, catalogs.partition(index).read()));
         let positions =
-            || Vec::from_iter(parts().map(|(index, part)| FetchTarget { index, from: part.wanted() }));
-        let unready = || parts().filter(|(_, part)| !part.is_ready).count();
+            || Vec::from_iter(states().map(|(index, state)| FetchTarget { index, from: state.next_read() }));
+        let unready = || states().filter(|(_, state)| !state.is_ready).count();
         loop {
-            let wanted = positions();
+            let targets = positions();
             let was_unready = unready();
             // A read waits for records only after all its partitions have caught up.
-            let reads = source.read(&wanted, was_unready == 0).await?;
+            let reads = source.read(&targets, was_unready == 0).await?;
             let mut result = Ok(());
-            for (&one, read) in wanted.iter().zip(reads) {
-                result = result.and(read.and_then(|read| self.apply(&followed, one, read)));
+            for (&target, read) in targets.iter().zip(reads) {
+                result = result.and(read.and_then(|read| self.apply(&catalogs, target, read)));
             }
-            let has_moved = positions() != wanted;
+            let has_moved = positions() != targets;
             let got_ready = unready() < was_unready;
             if has_moved || got_ready {
                 self.applied.send_replace(());
@@ -76,56 +76,58 @@ impl RemoteMetadataLog {
     /// Prepares the state for a topic with `count` partitions. Drops the catalogs if the topic's id or
     /// partition count has changed.
     fn adopt(&self, topic: TopicId, count: usize) {
-        let before = self.followed();
-        if (before.topic, before.parts.len()) == (topic, count) {
+        let before = self.catalogs();
+        if (before.topic, before.partitions.len()) == (topic, count) {
             return;
         }
-        if !before.parts.is_empty() {
+        if !before.partitions.is_empty() {
             error!(
                 "{REMOTE_METADATA_TOPIC} was deleted, or partitions were added. Earlier remote segments \
                  cannot be found any more. Their objects stay in the bucket"
             );
         }
-        let followed = Arc::new(block_in_place(|| self.load_all(topic, count)));
+        let catalogs = Arc::new(block_in_place(|| self.load_all(topic, count)));
         self.resets.fetch_add(1, Ordering::SeqCst);
-        *self.followed.write() = followed;
+        *self.catalogs.write() = catalogs;
     }
 
     /// Wakes the readers of all tiered replicas, which may have been waiting for a catalog.
     fn wake_replicas(&self) {
         let (topics, _) = self.replicas.traffic();
         let replicas = topics.iter().flat_map(|topic| topic.replicas());
-        replicas.filter(|replica| replica.tiering().is_some()).for_each(|replica| replica.downloaded());
+        replicas
+            .filter(|replica| replica.tiering().is_some())
+            .for_each(|replica| replica.on_download_finished());
     }
 
     /// Applies the result of reading one partition to its catalog.
     fn apply(
         &self,
-        followed: &TopicCatalogs,
+        catalogs: &TopicCatalogs,
         FetchTarget { index, from }: FetchTarget,
         read: PartitionRead,
     ) -> Result<(), String> {
         match read {
             PartitionRead::Restart(next) => {
                 let position = ReadPosition { next, epoch: -1 };
-                if position == from && !followed.part(index).read().is_unverified {
+                if position == from && !catalogs.partition(index).read().is_unverified {
                     return Err(format!("partition {index} rejects its log start offset. Check its leader"));
                 }
                 // A later start only means that the leader has trimmed the topic.
                 if next <= from.next {
                     warn_of_lost_records(index);
                 }
-                self.restart(followed, index, position);
+                self.restart(catalogs, index, position);
             }
             PartitionRead::Batches { read, high_watermark } => {
-                if self.verify_snapshot(followed, index, read.batches.first(), high_watermark) {
-                    let mut part = followed.part(index).write();
-                    part.apply_batches(&read, index, followed.count(), |error| {
-                        if self.skipped.warns(self.clock.ticks()) {
+                if self.verify_snapshot(catalogs, index, read.batches.first(), high_watermark) {
+                    let mut state = catalogs.partition(index).write();
+                    state.apply_batches(&read, index, catalogs.count(), |error| {
+                        if self.skip_warning.warns(self.clock.ticks()) {
                             warn!("Skipping unusable records of {REMOTE_METADATA_TOPIC}-{index}. {error}");
                         }
                     })?;
-                    part.is_ready |= read.end.next >= high_watermark;
+                    state.is_ready |= read.end.next >= high_watermark;
                 }
             }
         }
@@ -133,32 +135,32 @@ impl RemoteMetadataLog {
     }
 
     /// Resets the catalog of a partition, which is then read from `position`.
-    fn restart(&self, followed: &TopicCatalogs, index: i32, position: ReadPosition) {
+    fn restart(&self, catalogs: &TopicCatalogs, index: i32, position: ReadPosition) {
         self.resets.fetch_add(1, Ordering::SeqCst);
-        *followed.part(index).write() = PartitionCatalog { position, ..PartitionCatalog::default() };
+        *catalogs.partition(index).write() = PartitionCatalog { position, ..PartitionCatalog::default() };
     }
 
     /// Compares the last batch of a loaded snapshot with the `first` batch of a read, and drops the snapshot
     /// if they differ. Returns true if the read can be applied to the partition's catalog.
     fn verify_snapshot(
         &self,
-        followed: &TopicCatalogs,
+        catalogs: &TopicCatalogs,
         index: i32,
         first: Option<&Batch>,
         high_watermark: Offset,
     ) -> bool {
-        let mut part = followed.part(index).write();
-        if !part.is_unverified || first.map(mark_of) == part.last {
-            part.is_unverified = false;
+        let mut state = catalogs.partition(index).write();
+        if !state.is_unverified || first.map(identity_of) == state.last {
+            state.is_unverified = false;
             return true;
         }
         // A response that reached its size limit has no batches for its last partitions, which is not a
         // mismatch.
-        let is_left_out = first.is_none() && high_watermark >= part.position.next;
-        drop(part);
+        let is_left_out = first.is_none() && high_watermark >= state.position.next;
+        drop(state);
         if !is_left_out {
             info!("{REMOTE_METADATA_TOPIC}-{index} differs from its snapshot, so it is read from its start");
-            self.restart(followed, index, ReadPosition::default());
+            self.restart(catalogs, index, ReadPosition::default());
         }
         false
     }
@@ -181,7 +183,7 @@ impl PartitionCatalog {
             Ok(())
         })?;
         self.position = read.end;
-        self.last = read.batches.last().map(mark_of).or(self.last);
+        self.last = read.batches.last().map(identity_of).or(self.last);
         Ok(())
     }
 }
@@ -193,7 +195,7 @@ fn warn_of_lost_records(index: i32) {
     );
 }
 
-fn mark_of(batch: &Batch) -> BatchIdentity {
+fn identity_of(batch: &Batch) -> BatchIdentity {
     let header = &batch.header;
     BatchIdentity {
         base: header.base_offset,
@@ -249,11 +251,11 @@ mod tests {
     fn skips_records_when_they_are_applied_or_unusable() {
         let position = ReadPosition { next: 11, epoch: -1 };
         let read = VerifiedBatches::verify(batches(batch()), position, 11).expect("not corrupt");
-        let mut part = PartitionCatalog { position, ..PartitionCatalog::default() };
+        let mut state = PartitionCatalog { position, ..PartitionCatalog::default() };
         let mut errors = Vec::new();
-        part.apply_batches(&read, 0, 1, |error| errors.push(error)).expect("skips what it cannot use");
-        assert_eq!((part.unsaved, part.position), (1, ReadPosition { next: 13, epoch: 4 }));
-        assert_eq!(part.first_skipped, Some(10));
+        state.apply_batches(&read, 0, 1, |error| errors.push(error)).expect("skips what it cannot use");
+        assert_eq!((state.unsaved, state.position), (1, ReadPosition { next: 13, epoch: 4 }));
+        assert_eq!(state.first_skipped, Some(10));
         assert!(matches!(&errors[..], [error] if error.starts_with("Offset 11")));
     }
 }

@@ -51,12 +51,12 @@ impl RemoteMetadataLog {
     pub(super) fn load_all(&self, topic: TopicId, count: usize) -> TopicCatalogs {
         let count = i32::try_from(count).unwrap_or(i32::MAX);
         let load = |partition| self.load(TopicPartitionId { topic, partition }, count).unwrap_or_default();
-        let parts: Vec<_> = (0..count).map(load).collect();
-        let segments: usize = parts.iter().map(|part| part.catalog.segment_count()).sum();
+        let states: Vec<_> = (0..count).map(load).collect();
+        let segments: usize = states.iter().map(|state| state.catalog.segment_count()).sum();
         if segments > 0 {
             info!("Loaded {segments} remote segments from snapshots");
         }
-        TopicCatalogs { topic, parts: parts.into_iter().map(RwLock::new).collect() }
+        TopicCatalogs { topic, partitions: states.into_iter().map(RwLock::new).collect() }
     }
 
     /// Loads the snapshot of one partition. `None` if it is missing or unusable, or was made for another
@@ -74,13 +74,13 @@ impl RemoteMetadataLog {
                 path.display()
             );
         };
-        let (head, catalog) = read.inspect_err(report).ok()?;
-        (head.source == source && head.partitions == partitions).then(|| PartitionCatalog {
+        let (header, catalog) = read.inspect_err(report).ok()?;
+        (header.source == source && header.partitions == partitions).then(|| PartitionCatalog {
             catalog,
-            position: ReadPosition { next: head.last.next, epoch: head.last.epoch },
-            last: Some(head.last),
+            position: ReadPosition { next: header.last.next, epoch: header.last.epoch },
+            last: Some(header.last),
             is_unverified: true,
-            first_skipped: head.first_skipped,
+            first_skipped: header.first_skipped,
             ..PartitionCatalog::default()
         })
     }
@@ -88,21 +88,21 @@ impl RemoteMetadataLog {
     /// Stores snapshots and trims the topic whenever enough records have arrived. Never returns.
     pub(crate) async fn keep_snapshots(self: &Arc<Self>, new_id: &(dyn Fn() -> SegmentId + Sync)) {
         let mut changes = self.changes();
-        let trouble = WarnEachMinute::default();
+        let failure_warning = WarnEachMinute::default();
         loop {
-            let followed = self.followed();
-            for index in 0..followed.count() {
-                if !followed.part(index).read().is_snapshot_due() {
+            let catalogs = self.catalogs();
+            for index in 0..catalogs.count() {
+                if !catalogs.partition(index).read().is_snapshot_due() {
                     continue;
                 }
                 let log = Arc::clone(self);
-                let saved = Arc::clone(&followed);
+                let saved = Arc::clone(&catalogs);
                 if let Ok(Err(reason)) = spawn_blocking(move || log.save(&saved, index)).await
-                    && trouble.warns(self.clock.ticks())
+                    && failure_warning.warns(self.clock.ticks())
                 {
                     warn!("{reason}. The next startup reads more of {REMOTE_METADATA_TOPIC}. Check the disk");
                 }
-                Box::pin(self.rewrite_if_due(&followed, index, new_id)).await;
+                Box::pin(self.rewrite_if_due(&catalogs, index, new_id)).await;
             }
             sleep(PAUSE).await;
             // The sender lives as long as `self`.
@@ -111,31 +111,31 @@ impl RemoteMetadataLog {
     }
 
     /// Stores the snapshot of one partition, and trims that partition. Blocks on disk I/O.
-    fn save(&self, followed: &TopicCatalogs, index: i32) -> Result<(), String> {
-        let mut part = followed.part(index).write();
-        let (true, Some(last)) = (part.is_snapshot_due(), part.last) else { return Ok(()) };
-        part.unsaved = 0;
-        let part = RwLockWriteGuard::downgrade(part);
-        let head = SnapshotHeader {
-            source: TopicPartitionId { topic: followed.topic, partition: index },
-            partitions: followed.count(),
+    fn save(&self, catalogs: &TopicCatalogs, index: i32) -> Result<(), String> {
+        let mut state = catalogs.partition(index).write();
+        let (true, Some(last)) = (state.is_snapshot_due(), state.last) else { return Ok(()) };
+        state.unsaved = 0;
+        let state = RwLockWriteGuard::downgrade(state);
+        let header = SnapshotHeader {
+            source: TopicPartitionId { topic: catalogs.topic, partition: index },
+            partitions: catalogs.count(),
             last,
-            first_skipped: part.first_skipped,
+            first_skipped: state.first_skipped,
         };
-        let bytes = part.catalog.to_snapshot(&head, Vec::with_capacity(BUFFER_BYTES));
-        let first_needed = part.catalog.first_needed();
-        drop(part);
-        self.trim(&head, first_needed);
+        let bytes = state.catalog.to_snapshot(&header, Vec::with_capacity(BUFFER_BYTES));
+        let first_needed = state.catalog.first_needed();
+        drop(state);
+        self.trim(&header, first_needed);
         let Some(path) = self.snapshot_path(index) else { return Ok(()) };
         replace(&path, &bytes).map_err(|error| format!("{} cannot be written: {error}", path.display()))
     }
 
     /// Deletes the records before `first_needed`, if this broker leads their partition.
-    fn trim(&self, head: &SnapshotHeader, first_needed: Offset) {
-        let Some(replica) = self.replicas.by_id(head.source) else { return };
+    fn trim(&self, header: &SnapshotHeader, first_needed: Offset) {
+        let Some(replica) = self.replicas.by_id(header.source) else { return };
         let view = replica.view();
         if view.is_leader
-            && let Some(start) = head.trimmed_start(first_needed, view.leader_epoch)
+            && let Some(start) = header.trimmed_start(first_needed, view.leader_epoch)
             && start > view.log_start
             && let Some(Err(error)) = self.replicas.delete_records(&[(&replica, start)]).pop()
         {

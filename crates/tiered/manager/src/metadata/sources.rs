@@ -63,24 +63,24 @@ impl Source {
         Self { indexes, topic, leader, replicas: log.replicas.clone(), client }
     }
 
-    /// Reads the partitions in `wanted`, and returns their results in order. If the size limit is reached,
+    /// Reads the partitions in `targets`, and returns their results in order. If the size limit is reached,
     /// the last partitions may have no result. With `may_wait`, waits until there are records or errors.
     ///
     /// # Errors
     /// The reason why the leader does not answer, with the remedy.
-    pub(super) async fn read(&self, wanted: &[FetchTarget], may_wait: bool) -> Result<Vec<Outcome>, String> {
+    pub(super) async fn read(&self, targets: &[FetchTarget], may_wait: bool) -> Result<Vec<Outcome>, String> {
         let wait_ms = if may_wait { WAIT_MS } else { 0 };
         if self.leader == self.replicas.node() {
-            Ok(self.read_here(wanted, wait_ms).await)
+            Ok(self.read_local(targets, wait_ms).await)
         } else {
-            self.fetch(wanted, wait_ms.into()).await.map_err(|error| error.to_string())
+            self.fetch(targets, wait_ms.into()).await.map_err(|error| error.to_string())
         }
     }
 
     /// Reads from this broker's own replicas.
-    async fn read_here(&self, wanted: &[FetchTarget], wait_ms: u16) -> Vec<Outcome> {
+    async fn read_local(&self, targets: &[FetchTarget], wait_ms: u16) -> Vec<Outcome> {
         let positions: Option<Vec<_>> =
-            wanted.iter().map(|one| Some((self.replica(one)?, one.from))).collect();
+            targets.iter().map(|target| Some((self.replica(target)?, target.from))).collect();
         if let Some(positions) = positions
             && wait_ms > 0
         {
@@ -88,8 +88,8 @@ impl Source {
         }
         let mut bytes = 0;
         let mut reads = Vec::new();
-        for one in wanted {
-            let read = self.read_replica(one);
+        for target in targets {
+            let read = self.read_replica(target);
             if let Ok(PartitionRead::Batches { read, .. }) = &read {
                 bytes += read.bytes();
             }
@@ -101,62 +101,63 @@ impl Source {
         reads
     }
 
-    fn replica(&self, one: &FetchTarget) -> Option<Arc<Replica>> {
-        self.replicas.by_id(TopicPartitionId { topic: self.topic, partition: one.index })
+    fn replica(&self, target: &FetchTarget) -> Option<Arc<Replica>> {
+        self.replicas.by_id(TopicPartitionId { topic: self.topic, partition: target.index })
     }
 
-    fn read_replica(&self, one: &FetchTarget) -> Outcome {
-        let failed = |error| explain(self.leader, one.index, error);
-        let replica = self.replica(one).ok_or_else(|| failed(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
-        match LeaderRead::read(&replica, one.from, PARTITION_BYTES as usize) {
-            Ok(found) => verified(one, batches(found.batches), found.next, found.view.high_watermark),
+    fn read_replica(&self, target: &FetchTarget) -> Outcome {
+        let failed = |error| explain(self.leader, target.index, error);
+        let replica = self.replica(target).ok_or_else(|| failed(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
+        match LeaderRead::read(&replica, target.from, PARTITION_BYTES as usize) {
+            Ok(read) => verify_batches(target, batches(read.batches), read.next, read.view.high_watermark),
             Err(ErrorCode::OFFSET_OUT_OF_RANGE) => Ok(PartitionRead::Restart(replica.view().log_start)),
             Err(error) => Err(failed(error)),
         }
     }
 
     /// Reads from another broker with a Fetch request.
-    async fn fetch(&self, wanted: &[FetchTarget], wait_ms: i32) -> Result<Vec<Outcome>, Error> {
-        let position = |one: &FetchTarget| ottla_client::Position {
-            at: TopicPartition::new(REMOTE_METADATA_TOPIC, one.index),
-            offset: one.from.next,
-            last_epoch: one.from.epoch,
+    async fn fetch(&self, targets: &[FetchTarget], wait_ms: i32) -> Result<Vec<Outcome>, Error> {
+        let position = |target: &FetchTarget| ottla_client::Position {
+            at: TopicPartition::new(REMOTE_METADATA_TOPIC, target.index),
+            offset: target.from.next,
+            last_epoch: target.from.epoch,
             topic_id: Some(self.topic),
         };
-        let from = wanted.iter().map(position).collect();
+        let from = targets.iter().map(position).collect();
         let options = FetchOptions {
             wait_ms,
             max_bytes: RESPONSE_BYTES,
             partition_bytes: PARTITION_BYTES,
             read_committed: false,
         };
-        let answers = self.client.fetch(self.leader, from, options).await?;
-        let mut answers: HashMap<_, _> = answers.into_iter().map(|(at, data)| (at.partition, data)).collect();
+        let responses = self.client.fetch(self.leader, from, options).await?;
+        let mut responses: HashMap<_, _> =
+            responses.into_iter().map(|(at, data)| (at.partition, data)).collect();
         let mut reads = Vec::new();
-        for one in wanted {
-            reads.push(self.fetched(one, answers.remove(&one.index)).await);
+        for target in targets {
+            reads.push(self.to_outcome(target, responses.remove(&target.index)).await);
         }
         Ok(reads)
     }
 
     /// Converts one partition of a Fetch response. A diverging epoch or an offset out of range means that the
     /// leader's log does not continue the applied records, so reading restarts at its log start.
-    async fn fetched(&self, one: &FetchTarget, answer: Option<PartitionData>) -> Outcome {
-        let failed = |error| explain(self.leader, one.index, error);
-        let answer = answer.ok_or_else(|| failed(ErrorCode::UNKNOWN_SERVER_ERROR))?;
-        match ErrorCode(answer.error_code) {
-            ErrorCode::NONE if answer.diverging_epoch.epoch >= 0 => {
-                Ok(PartitionRead::Restart(answer.log_start_offset.max(0)))
+    async fn to_outcome(&self, target: &FetchTarget, response: Option<PartitionData>) -> Outcome {
+        let failed = |error| explain(self.leader, target.index, error);
+        let response = response.ok_or_else(|| failed(ErrorCode::UNKNOWN_SERVER_ERROR))?;
+        match ErrorCode(response.error_code) {
+            ErrorCode::NONE if response.diverging_epoch.epoch >= 0 => {
+                Ok(PartitionRead::Restart(response.log_start_offset.max(0)))
             }
-            ErrorCode::NONE if answer.high_watermark < 0 || answer.preferred_read_replica.0 >= 0 => {
+            ErrorCode::NONE if response.high_watermark < 0 || response.preferred_read_replica.0 >= 0 => {
                 Err(failed(ErrorCode::NOT_LEADER_OR_FOLLOWER))
             }
             ErrorCode::NONE => {
-                let batches = batches_lenient(answer.records.unwrap_or_default());
-                verified(one, batches, one.from.next, answer.high_watermark)
+                let batches = batches_lenient(response.records.unwrap_or_default());
+                verify_batches(target, batches, target.from.next, response.high_watermark)
             }
             ErrorCode::OFFSET_OUT_OF_RANGE => {
-                self.log_start(one.index).await.map(PartitionRead::Restart).map_err(failed)
+                self.log_start(target.index).await.map(PartitionRead::Restart).map_err(failed)
             }
             error => Err(failed(error)),
         }
@@ -171,8 +172,8 @@ impl Source {
     }
 }
 
-fn verified(one: &FetchTarget, batches: Batches, next: Offset, high_watermark: Offset) -> Outcome {
-    let read = VerifiedBatches::verify(batches, one.from, next);
-    let read = read.map_err(|reason| format!("partition {} has failed. {reason}", one.index))?;
+fn verify_batches(target: &FetchTarget, batches: Batches, next: Offset, high_watermark: Offset) -> Outcome {
+    let read = VerifiedBatches::verify(batches, target.from, next);
+    let read = read.map_err(|reason| format!("partition {} has failed. {reason}", target.index))?;
     Ok(PartitionRead::Batches { read, high_watermark })
 }

@@ -54,7 +54,7 @@ pub(crate) struct RoundContext<'a> {
 }
 
 struct Rounds<'a> {
-    parts: &'a RoundContext<'a>,
+    context: &'a RoundContext<'a>,
     directory: Directory,
     /// The last heartbeat that this process has tried to write.
     heartbeat: Heartbeat,
@@ -65,41 +65,41 @@ struct Rounds<'a> {
     /// Monotonic time at which that heartbeat began. `None` if it has failed.
     written: Option<Millis>,
     store_now: Option<Millis>,
-    refused: WarnEachMinute,
-    held: WarnEachMinute,
+    refusal_warning: WarnEachMinute,
+    hold_warning: WarnEachMinute,
 }
 
 /// Runs a round for each heartbeat, and for the callers that wait. Never returns. `process` is a random
 /// number that distinguishes the heartbeats of this process from those of a clone.
-pub(crate) async fn run(parts: &RoundContext<'_>, process: u64) {
-    let owner = parts.owner;
+pub(crate) async fn run(context: &RoundContext<'_>, process: u64) {
+    let owner = context.owner;
     let mut rounds = Rounds {
-        parts,
+        context,
         directory: Directory::default(),
         heartbeat: Heartbeat { process, ..Heartbeat::default() },
         configs: Arc::default(),
         watch: None,
         written: None,
         store_now: None,
-        refused: WarnEachMinute::default(),
-        held: WarnEachMinute::default(),
+        refusal_warning: WarnEachMinute::default(),
+        hold_warning: WarnEachMinute::default(),
     };
     loop {
         let number = owner.begun.fetch_add(1, Ordering::SeqCst) + 1;
-        let catalogs = parts.metadata.changes();
-        let verdict =
+        let catalogs = context.metadata.changes();
+        let status =
             Box::pin(rounds.round()).await.unwrap_or_else(|error| OwnershipStatus::Failed(error.to_string()));
-        rounds.report(&verdict);
-        owner.last.send_replace(Round {
+        rounds.report(&status);
+        owner.last_round.send_replace(Round {
             number,
-            verdict: verdict.clone(),
+            status: status.clone(),
             store_now: rounds.store_now,
             restored_at: rounds.directory.restored_at(),
         });
         sleep(PAUSE).await;
         tokio::select! {
             () = owner.wants_round.notified() => {}
-            () = rounds.pause(&verdict, catalogs) => {}
+            () = rounds.pause(&status, catalogs) => {}
         }
     }
 }
@@ -108,10 +108,12 @@ impl Rounds<'_> {
     /// Runs one round. The claims are read after the heartbeat is written, so that either a concurrent
     /// takeover sees the heartbeat, or this broker sees its claim.
     async fn round(&mut self) -> Result<OwnershipStatus, BucketError> {
-        let bucket = self.parts.bucket;
-        let Some(identity) = self.parts.owner.identity() else { return Ok(OwnershipStatus::CatalogNotReady) };
-        let owned = self.directory.claims.generation_of(&identity).ok();
-        if let Some(generation) = owned {
+        let bucket = self.context.bucket;
+        let Some(identity) = self.context.owner.identity() else {
+            return Ok(OwnershipStatus::CatalogNotReady);
+        };
+        let owned_generation = self.directory.claims.generation_of(&identity).ok();
+        if let Some(generation) = owned_generation {
             self.beat_if_due(generation).await?;
         }
         self.directory.refresh(bucket).await?;
@@ -122,18 +124,20 @@ impl Rounds<'_> {
         }
         Ok(match (self.directory.claims.generation_of(&identity), self.watch) {
             (Err(reason), _) => OwnershipStatus::Refused(reason),
-            (Ok(generation), Some((_, watch))) if owned == Some(generation) => self.owns(generation, &watch),
+            (Ok(generation), Some((_, watch))) if owned_generation == Some(generation) => {
+                self.status_as_owner(generation, &watch)
+            }
             (Ok(_), _) => OwnershipStatus::AwaitingHeartbeat,
         })
     }
 
     /// Returns the status when the newest claim is this cluster's and this broker has written its heartbeat.
     /// Also takes the object store's time from that heartbeat.
-    fn owns(&mut self, generation: Generation, watch: &CloneWatch) -> OwnershipStatus {
-        let object = OwnerObject::Heartbeat(generation, self.parts.replicas.node());
+    fn status_as_owner(&mut self, generation: Generation, watch: &CloneWatch) -> OwnershipStatus {
+        let object = OwnerObject::Heartbeat(generation, self.context.replicas.node());
         let Some(listed) = self.directory.find(object) else {
             self.written = None;
-            let name = object.name(self.parts.bucket.prefix());
+            let name = object.name(self.context.bucket.prefix());
             return OwnershipStatus::Failed(format!(
                 "the store does not list {name} after its write. Check the store"
             ));
@@ -152,7 +156,7 @@ impl Rounds<'_> {
         &mut self,
         identity: &ClusterIdentity,
     ) -> Result<Option<OwnershipStatus>, BucketError> {
-        let RoundContext { bucket, metadata, .. } = *self.parts;
+        let RoundContext { bucket, metadata, .. } = *self.context;
         if !metadata.is_read(identity.incarnation) {
             return Ok(Some(OwnershipStatus::CatalogNotReady));
         }
@@ -187,7 +191,7 @@ impl Rounds<'_> {
     /// them, so an empty catalog proves nothing.
     fn has_lost_records(&self) -> bool {
         let mut has_loss = false;
-        self.parts.replicas.each(|replica| {
+        self.context.replicas.each(|replica| {
             has_loss |= replica.view().has_loss && (replica.tiering().is_some() || replica.is_backed_up());
         });
         has_loss
@@ -195,7 +199,7 @@ impl Rounds<'_> {
 
     /// Returns the name of the last uploaded manifest of up to [`SAMPLES`] partitions.
     fn sample_manifests(&self) -> Vec<String> {
-        let RoundContext { bucket, metadata, .. } = *self.parts;
+        let RoundContext { bucket, metadata, .. } = *self.context;
         let manifest = |id| {
             let last = metadata.with(id, |segments| segments.finished().next_back())??;
             ObjectNames::of(bucket.prefix(), &last).ok().map(|names| names.manifest)
@@ -205,7 +209,7 @@ impl Rounds<'_> {
 
     /// Reads this broker's heartbeat, and replaces it.
     async fn beat_if_due(&mut self, generation: Generation) -> Result<(), BucketError> {
-        let RoundContext { bucket, replicas, clock, .. } = *self.parts;
+        let RoundContext { bucket, replicas, clock, .. } = *self.context;
         let now = clock.ticks();
         let watch = self.watch.filter(|(watched, _)| *watched == generation).map(|(_, watch)| watch);
         if watch.is_some() && now < self.next_beat() {
@@ -213,18 +217,18 @@ impl Rounds<'_> {
         }
         self.written = None;
         let object = OwnerObject::Heartbeat(generation, replicas.node());
-        let found = Heartbeat::decode(&directory::read(bucket, object).await?);
-        let image = self.parts.image.get();
+        let stored = Heartbeat::decode(&directory::read(bucket, object).await?);
+        let image = self.context.image.get();
         self.advance(&image);
         // Ignore the heartbeat of a running clone, which has its own metadata log with unrelated offsets.
-        let earlier = found.filter(|found| watch.is_none() || found.process == self.heartbeat.process);
+        let earlier = stored.filter(|stored| watch.is_none() || stored.process == self.heartbeat.process);
         if earlier.is_some_and(|earlier| self.heartbeat.is_rollback_of(&earlier, image.configs_offset)) {
             // Write the hold first, because the new heartbeat overwrites the evidence of the rollback.
             bucket.put(&OwnerObject::Hold(generation).name(bucket.prefix()), Bytes::new()).await?;
         }
         let mut watch =
-            watch.unwrap_or_else(|| CloneWatch::new(self.heartbeat.process, found, clock.ticks()));
-        watch.note(found, now);
+            watch.unwrap_or_else(|| CloneWatch::new(self.heartbeat.process, stored, clock.ticks()));
+        watch.record_read(stored, now);
         self.watch = Some((generation, watch));
         bucket.put(&object.name(bucket.prefix()), self.heartbeat.encode()).await?;
         self.written = Some(now);
@@ -237,7 +241,7 @@ impl Rounds<'_> {
             self.heartbeat.configs = block_in_place(|| checksum(&image.configs));
             self.configs = Arc::clone(&image.configs);
         }
-        let registration = image.brokers.get(&self.parts.replicas.node());
+        let registration = image.brokers.get(&self.context.replicas.node());
         self.heartbeat.sequence += 1;
         self.heartbeat.interval_ms = self.interval_ms();
         self.heartbeat.broker_epoch = registration.map_or(image.position.offset, |own| own.epoch);
@@ -245,29 +249,29 @@ impl Rounds<'_> {
     }
 
     fn interval_ms(&self) -> i64 {
-        heartbeat_interval_ms(self.parts.replicas.config().remote.task_interval_ms)
+        heartbeat_interval_ms(self.context.replicas.config().remote.task_interval_ms)
     }
 
     /// Returns the monotonic time of the next heartbeat.
     fn next_beat(&self) -> Millis {
-        let is_current = Arc::ptr_eq(&self.parts.image.get().configs, &self.configs);
+        let is_current = Arc::ptr_eq(&self.context.image.get().configs, &self.configs);
         let interval_ms = self.heartbeat.interval_ms;
         let pause_ms = if is_current { interval_ms } else { interval_ms.min(AFTER_CONFIGS_MS) };
         self.written.map_or(Millis(0), |written| written.plus(pause_ms))
     }
 
     /// Waits until the next periodic round is due.
-    async fn pause(&self, verdict: &OwnershipStatus, mut catalogs: Receiver<()>) {
+    async fn pause(&self, status: &OwnershipStatus, mut catalogs: Receiver<()>) {
         let interval = millis(self.interval_ms());
-        let mut images = self.parts.image.watch();
-        match verdict {
+        let mut images = self.context.image.watch();
+        match status {
             OwnershipStatus::AwaitingHeartbeat => {}
             OwnershipStatus::CatalogNotReady => _ = timeout(interval, catalogs.changed()).await,
             // Retry early, so that one failed request does not make this broker look stopped.
             OwnershipStatus::Failed(_) => sleep(interval / 4).await,
             OwnershipStatus::Refused(_) => sleep(interval).await,
             OwnershipStatus::Owns(_) => {
-                while let pause_ms @ 1.. = self.next_beat().since(self.parts.clock.ticks()) {
+                while let pause_ms @ 1.. = self.next_beat().since(self.context.clock.ticks()) {
                     let _ = timeout(millis(pause_ms), images.changed()).await;
                 }
             }
@@ -276,29 +280,31 @@ impl Rounds<'_> {
 
     /// Updates the metrics, and logs when a problem begins or ends. Failures of the store are logged by the
     /// callers.
-    fn report(&self, verdict: &OwnershipStatus) {
-        let RoundContext { bucket, counts, clock, .. } = *self.parts;
-        match verdict {
+    fn report(&self, status: &OwnershipStatus) {
+        let RoundContext { bucket, counts, clock, .. } = *self.context;
+        match status {
             OwnershipStatus::CatalogNotReady
             | OwnershipStatus::AwaitingHeartbeat
             | OwnershipStatus::Failed(_) => {}
             OwnershipStatus::Refused(reason) => {
                 counts.not_owner.set(1);
-                if self.refused.warns(clock.ticks()) {
+                if self.refusal_warning.warns(clock.ticks()) {
                     warn!("This broker will not upload, offload or delete segments in {bucket}: {reason}");
                 }
             }
             OwnershipStatus::Owns(ownership) => {
                 counts.not_owner.set(0);
-                counts.deletions_suspended.set(ownership.hold().is_some().into());
-                if self.refused.resolve() {
+                counts.deletions_suspended.set(ownership.hold_reason().is_some().into());
+                if self.refusal_warning.resolve() {
                     info!("This cluster owns {bucket} now, in generation {}", ownership.generation);
                 }
-                match ownership.hold() {
-                    Some(reason) if self.held.warns(clock.ticks()) => {
+                match ownership.hold_reason() {
+                    Some(reason) if self.hold_warning.warns(clock.ticks()) => {
                         warn!("This broker has suspended deletions in {bucket}: {reason}");
                     }
-                    None if self.held.resolve() => info!("This broker has resumed deletions in {bucket}"),
+                    None if self.hold_warning.resolve() => {
+                        info!("This broker has resumed deletions in {bucket}")
+                    }
                     _ => {}
                 }
             }

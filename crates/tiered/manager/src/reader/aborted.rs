@@ -60,23 +60,23 @@ pub(super) fn has_later_aborts(layout: &SegmentLayout, offsets: &Range<Offset>) 
 impl Caches {
     /// Continues the scan that a read is waiting for, if any. Until the scan is complete, the read must not
     /// demand its own [`SegmentLayout`], because that could evict the layout that the scan needs.
-    pub(super) fn resume_walk(
+    pub(super) fn resume_abort_scan(
         &mut self,
         segments: &PartitionSegments,
         log: &Lineage,
         id: ReadId,
         now: Millis,
     ) -> Poll<()> {
-        if let Some(key) = self.awaited.get(id, now).copied()
-            && let Some(mut walk) = self.walks.get(key, now).cloned()
+        if let Some(key) = self.awaited_scans.get(id, now).copied()
+            && let Some(mut scan) = self.abort_scans.get(key, now).cloned()
         {
-            let walked = self.walk(segments, log, &mut walk, key.2, now);
-            self.walks.insert(key, walk, now);
+            let scanned = self.scan_for_aborts(segments, log, &mut scan, key.2, now);
+            self.abort_scans.insert(key, scan, now);
             // An error can be ignored here, because a read that still needs the scan runs into it again.
-            if walked.is_pending() {
+            if scanned.is_pending() {
                 return Poll::Pending;
             }
-            self.awaited.remove(id);
+            self.awaited_scans.remove(id);
         }
         Poll::Ready(())
     }
@@ -97,17 +97,17 @@ impl Caches {
         if !is_complete && let Some((layout, offsets)) = read.segments.last() {
             // All reads of the segment share one scan.
             let key = (layout.segment.id, latest_epoch(log), offsets.end);
-            let known = self.walks.get(key, now).cloned();
-            let mut walk = known.unwrap_or(AbortScan { aborted: Vec::new(), next: offsets.end });
-            let walked = self.walk(segments, log, &mut walk, offsets.end, now);
-            aborted.extend(walk.aborted.iter().filter(|one| one.first_offset < end));
-            self.walks.insert(key, walk, now);
+            let cached = self.abort_scans.get(key, now).cloned();
+            let mut scan = cached.unwrap_or(AbortScan { aborted: Vec::new(), next: offsets.end });
+            let scanned = self.scan_for_aborts(segments, log, &mut scan, offsets.end, now);
+            aborted.extend(scan.aborted.iter().filter(|one| one.first_offset < end));
+            self.abort_scans.insert(key, scan, now);
             if let Some(id) = id
-                && walked.is_pending()
+                && scanned.is_pending()
             {
-                self.awaited.insert(id, key, now);
+                self.awaited_scans.insert(id, key, now);
             }
-            ready!(walked)?;
+            ready!(scanned)?;
         }
         if let Some((layout, offsets)) = read.segments.last()
             && has_later_aborts(layout, offsets)
@@ -120,21 +120,21 @@ impl Caches {
 
     /// Continues the scan for the transactions that began before `end`. It stops at the local log start at
     /// the latest.
-    fn walk(
+    fn scan_for_aborts(
         &mut self,
         segments: &PartitionSegments,
         log: &Lineage,
-        walk: &mut AbortScan,
+        scan: &mut AbortScan,
         end: Offset,
         now: Millis,
     ) -> CachePoll<()> {
-        while let Some(found) = next_segment(segments, log, walk.next, |segment| !segment.has_no_aborts)? {
-            walk.next = found.offsets.start;
-            let layout = ready!(self.layout(&found.segment, now))?;
-            let is_complete = collect(&layout, &found.offsets, end, &mut walk.aborted);
-            walk.next = if is_complete { Offset::MAX } else { found.offsets.end };
+        while let Some(range) = next_segment(segments, log, scan.next, |segment| !segment.has_no_aborts)? {
+            scan.next = range.offsets.start;
+            let layout = ready!(self.layout(&range.segment, now))?;
+            let is_complete = collect(&layout, &range.offsets, end, &mut scan.aborted);
+            scan.next = if is_complete { Offset::MAX } else { range.offsets.end };
         }
-        walk.next = walk.next.max(log.local_start);
+        scan.next = scan.next.max(log.local_start);
         Poll::Ready(Ok(()))
     }
 }

@@ -104,9 +104,9 @@ pub(super) struct Caches {
     pub(super) searches: Memo<(TopicPartitionId, LeaderEpoch, i64), Offset>,
     /// Searches for the markers of transactions that are still open at the end of the offsets that the log
     /// shares with a segment.
-    pub(super) walks: Memo<AbortScanId, AbortScan>,
+    pub(super) abort_scans: Memo<AbortScanId, AbortScan>,
     /// The unfinished scan that each read waits for.
-    pub(super) awaited: Memo<ReadId, AbortScanId>,
+    pub(super) awaited_scans: Memo<ReadId, AbortScanId>,
     pub(super) streams: Streams,
 }
 
@@ -178,14 +178,14 @@ impl Caches {
     }
 
     /// Searches one span for a batch with this timestamp or a later one. Returns the batch, if any, and the
-    /// offset at which the search continues, which is always after the start of `found`.
+    /// offset at which the search continues, which is always after the start of `range`.
     pub(super) fn search(
         &mut self,
-        found: &SegmentRange,
+        range: &SegmentRange,
         timestamp: i64,
         now: Millis,
     ) -> CachePoll<(Option<Bytes>, Offset)> {
-        let SegmentRange { segment, offsets } = found;
+        let SegmentRange { segment, offsets } = range;
         let layout = ready!(self.layout(segment, now))?;
         let mut numbers = self.chunks_from(&layout, offsets.start, now);
         numbers.start = numbers.start.max(layout.indexes.chunk_of_time(timestamp));
@@ -213,8 +213,8 @@ impl Caches {
         let idle_ms = if is_busy { UNREAD_IDLE_MS } else { IDLE_MS };
         self.ends.expire(now, UNREAD_IDLE_MS);
         self.searches.expire(now, idle_ms);
-        self.walks.expire(now, idle_ms);
-        self.awaited.expire(now, idle_ms);
+        self.abort_scans.expire(now, idle_ms);
+        self.awaited_scans.expire(now, idle_ms);
         self.streams.expire(now);
     }
 }

@@ -41,12 +41,12 @@ fn until_gap<'a>(
     let mut next = from;
     std::iter::from_fn(move || {
         (next < log.local_start).then(|| match chain.next() {
-            Some(found) if found.offsets.start == next => {
-                next = found.offsets.end;
-                Ok(found)
+            Some(range) if range.offsets.start == next => {
+                next = range.offsets.end;
+                Ok(range)
             }
             later => {
-                let end = later.map_or(Offset::MAX, |found| found.offsets.start).min(log.local_start);
+                let end = later.map_or(Offset::MAX, |range| range.offsets.start).min(log.local_start);
                 Err(std::mem::replace(&mut next, Offset::MAX)..end)
             }
         })
@@ -64,7 +64,7 @@ pub(super) fn next_segment(
     from: Offset,
     is_wanted: impl Fn(&RemoteSegment) -> bool,
 ) -> Result<Option<SegmentRange>, Range<Offset>> {
-    let is_skipped = |found: &SegmentRange| !is_wanted(&found.segment);
+    let is_skipped = |range: &SegmentRange| !is_wanted(&range.segment);
     until_gap(segments, log, from).find(|step| !step.as_ref().is_ok_and(is_skipped)).transpose()
 }
 
@@ -74,14 +74,14 @@ impl Chain {
         let mut chain = Self { segments: Vec::new(), end: from, gap: None };
         let mut bytes = 0;
         for step in until_gap(segments, log, from) {
-            let found = match step {
-                Ok(found) => found,
+            let range = match step {
+                Ok(range) => range,
                 Err(gap) => return Self { gap: Some(gap), ..chain },
             };
-            chain.end = found.offsets.end;
-            if found.segment.size > 0 {
-                bytes += if chain.segments.len() < 2 { 0 } else { weight(&found.segment) };
-                chain.segments.push(found);
+            chain.end = range.offsets.end;
+            if range.segment.size > 0 {
+                bytes += if chain.segments.len() < 2 { 0 } else { weight(&range.segment) };
+                chain.segments.push(range);
             }
             if bytes >= MAX_BYTES || chain.segments.len() >= MAX_SEGMENTS {
                 break;

@@ -39,7 +39,7 @@ impl Caches {
         if read.wants_aborted
             && let Some(id) = id
         {
-            ready!(self.resume_walk(segments, log, id, now));
+            ready!(self.resume_abort_scan(segments, log, id, now));
         }
         let Poll::Ready(mut gathered) = self.gather(&chain, read, now)? else {
             self.read_ahead(&chain, read.offsets.start, None, now);
@@ -104,8 +104,8 @@ impl Caches {
                 return Poll::Ready(Ok(false));
             }
             let batches = ready!(self.batches(layout, span, now))?;
-            let room = read.max_bytes.saturating_sub(out.bytes);
-            let run = batches.run(offsets, read.offsets.end, room, is_first && read.at_least_one_batch);
+            let bytes_left = read.max_bytes.saturating_sub(out.bytes);
+            let run = batches.run(offsets, read.offsets.end, bytes_left, is_first && read.at_least_one_batch);
             if !run.bytes.is_empty() {
                 out.bytes += run.bytes.len();
                 out.is_transactional |= run.is_transactional;
@@ -158,7 +158,7 @@ impl Caches {
         let mut may_start = true;
         // Chunks can only be requested once their layout is cached, so layouts are read twice as far ahead.
         for SegmentRange { segment, offsets } in
-            chain.segments.iter().filter(|found| found.offsets.end > next)
+            chain.segments.iter().filter(|range| range.offsets.end > next)
         {
             if distance > 2 * window || !self.layouts.read_ahead(segment.id, layout_job(segment), now) {
                 return;

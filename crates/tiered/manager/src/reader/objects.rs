@@ -31,7 +31,7 @@ pub(super) struct SegmentLayout {
 /// The batches of a span.
 pub(super) struct Batches {
     bytes: Bytes,
-    marks: Vec<BatchInfo>,
+    infos: Vec<BatchInfo>,
 }
 
 /// The metadata of one batch.
@@ -67,9 +67,9 @@ impl Batches {
     pub(super) fn verify(layout: &SegmentLayout, span: Span, stored: Bytes) -> Result<Self, FormatError> {
         let chunk = layout.indexes.chunks.join(span.numbers());
         let bytes = layout.manifest.unpack(chunk.bytes.clone(), stored)?;
-        let mut marks = Vec::new();
+        let mut infos = Vec::new();
         chunk.verify(&layout.segment, &bytes, |position, header| {
-            marks.push(BatchInfo {
+            infos.push(BatchInfo {
                 offsets: header.base_offset..header.next_offset(),
                 max_timestamp: header.max_timestamp,
                 // The cast is safe because a segment's size fits into 32 bits.
@@ -77,30 +77,30 @@ impl Batches {
                 is_transactional: header.is_transactional(),
             });
         })?;
-        marks.shrink_to_fit();
-        Ok(Self { bytes, marks })
+        infos.shrink_to_fit();
+        Ok(Self { bytes, infos })
     }
 
     /// Returns the memory that this value uses, in bytes.
     pub(super) fn memory(&self) -> u64 {
-        (self.bytes.len() + size_of_val(self.marks.as_slice())) as u64
+        (self.bytes.len() + size_of_val(self.infos.as_slice())) as u64
     }
 
     /// Returns the offset after the last batch.
     pub(super) fn end(&self) -> Offset {
-        self.marks.last().map_or(0, |mark| mark.offsets.end)
+        self.infos.last().map_or(0, |info| info.offsets.end)
     }
 
     /// Returns the byte position of a batch, or the size of the span if `batch` is past the last one.
     fn position(&self, batch: usize) -> usize {
-        self.marks.get(batch).map_or(self.bytes.len(), |mark| mark.position as usize)
+        self.infos.get(batch).map_or(self.bytes.len(), |info| info.position as usize)
     }
 
     /// Returns the numbers of the batches that end in `offsets`, and begin before `before`.
     fn select(&self, offsets: &Range<Offset>, before: Offset) -> Range<usize> {
-        let first = self.marks.partition_point(|mark| mark.offsets.end <= offsets.start);
-        let is_wanted = |mark: &BatchInfo| mark.offsets.start < before && mark.offsets.end <= offsets.end;
-        first..first + self.marks[first..].partition_point(is_wanted)
+        let first = self.infos.partition_point(|info| info.offsets.end <= offsets.start);
+        let is_wanted = |info: &BatchInfo| info.offsets.start < before && info.offsets.end <= offsets.end;
+        first..first + self.infos[first..].partition_point(is_wanted)
     }
 
     /// Returns as many batches of [`select`](Self::select) as fit into `max_bytes`. With `at_least_one`, the
@@ -118,11 +118,11 @@ impl Batches {
             self.position(batch + 1) - start <= max_bytes || (at_least_one && *batch == wanted.start)
         };
         let end = wanted.clone().find(|batch| !fits(batch)).unwrap_or(wanted.end);
-        let marks = &self.marks[wanted.start..end];
+        let infos = &self.infos[wanted.start..end];
         BatchRun {
             bytes: self.bytes.slice(start..self.position(end)),
-            end: marks.last().map_or(0, |mark| mark.offsets.end),
-            is_transactional: marks.iter().any(|mark| mark.is_transactional),
+            end: infos.last().map_or(0, |info| info.offsets.end),
+            is_transactional: infos.iter().any(|info| info.is_transactional),
             has_more: end < wanted.end,
         }
     }
@@ -130,10 +130,10 @@ impl Batches {
     /// Returns the first batch in `offsets` that has this timestamp or a later one, and the offset after it.
     pub(super) fn first_at(&self, offsets: &Range<Offset>, timestamp: i64) -> Option<(Bytes, Offset)> {
         let batch =
-            self.select(offsets, offsets.end).find(|at| self.marks[*at].max_timestamp >= timestamp)?;
+            self.select(offsets, offsets.end).find(|at| self.infos[*at].max_timestamp >= timestamp)?;
         Some((
             self.bytes.slice(self.position(batch)..self.position(batch + 1)),
-            self.marks[batch].offsets.end,
+            self.infos[batch].offsets.end,
         ))
     }
 }

@@ -41,16 +41,16 @@ pub(super) struct Problems(Memo<ProblemKey, (Millis, bool)>);
 impl Problems {
     /// Records an occurrence of a problem. Returns true exactly once, when the problem has persisted for
     /// `log_delay_ms`.
-    fn note(&mut self, subject: ProblemKey, log_delay_ms: i64, now: Millis) -> bool {
-        let (since, is_logged) = self.0.get(subject, now).copied().unwrap_or((now, false));
+    fn record(&mut self, key: ProblemKey, log_delay_ms: i64, now: Millis) -> bool {
+        let (since, is_logged) = self.0.get(key, now).copied().unwrap_or((now, false));
         let is_due = now.since(since) >= log_delay_ms;
-        self.0.insert(subject, (since, is_logged || is_due), now);
+        self.0.insert(key, (since, is_logged || is_due), now);
         is_due && !is_logged
     }
 
     /// Forgets a problem that is solved.
-    pub(super) fn end(&mut self, subject: ProblemKey) {
-        self.0.remove(subject);
+    pub(super) fn end(&mut self, key: ProblemKey) {
+        self.0.remove(key);
     }
 
     /// Forgets the problems that have not occurred lately.
@@ -62,8 +62,8 @@ impl Problems {
 impl Reader {
     /// Records an occurrence of a problem, and returns true if it has not occurred recently and should be
     /// logged.
-    pub(super) fn should_log(&self, subject: ProblemKey) -> bool {
-        self.problems.lock().note(subject, 0, self.clock.ticks())
+    pub(super) fn should_log(&self, key: ProblemKey) -> bool {
+        self.problems.lock().record(key, 0, self.clock.ticks())
     }
 
     /// True if the log start has passed `offset`, or the replica is gone.
@@ -75,17 +75,17 @@ impl Reader {
     pub(super) fn to_replica_result<T>(
         &self,
         replica: &Replica,
-        answer: CachePoll<T>,
+        result: CachePoll<T>,
     ) -> Poll<Result<T, ErrorCode>> {
-        if let Poll::Ready(Err(RemoteReadError::Gap(gap))) = &answer {
+        if let Poll::Ready(Err(RemoteReadError::Gap(gap))) = &result {
             if self.starts_after(replica.id(), gap.start) {
                 // The caller retries, and then sees the new log start offset.
                 self.wake(vec![replica.id()]);
                 return Poll::Pending;
             }
             self.counts.of(&replica.name().topic).fetch_errors.add(1);
-            let subject = ProblemKey::Gap(replica.id(), gap.end);
-            if self.problems.lock().note(subject, GAP_LOG_DELAY_MS, self.clock.ticks()) {
+            let key = ProblemKey::Gap(replica.id(), gap.end);
+            if self.problems.lock().record(key, GAP_LOG_DELAY_MS, self.clock.ticks()) {
                 self.counts.corrupt.add(1);
                 tracing::error!(
                     "No remote segment of {} has the offsets {} to {}. The leader looks for their manifests. \
@@ -97,13 +97,13 @@ impl Reader {
                 );
             }
         }
-        answer.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)
+        result.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)
     }
 
     /// Records that a follower finds no remote segment with the record of `epoch` at `offset`, and logs a
     /// warning if this persists.
-    pub(super) fn report_no_head(&self, replica: &Replica, offset: Offset, epoch: LeaderEpoch) {
-        if self.problems.lock().note(
+    pub(super) fn report_missing_prefix(&self, replica: &Replica, offset: Offset, epoch: LeaderEpoch) {
+        if self.problems.lock().record(
             ProblemKey::MissingPrefix(replica.id()),
             PREFIX_LOG_DELAY_MS,
             self.clock.ticks(),
@@ -126,10 +126,10 @@ mod tests {
     #[test]
     fn logs_once_when_problem_outlasts_the_patience() {
         let mut problems = Problems::default();
-        let logged = [0, 9, 10, 11].map(|at| problems.note(ProblemKey::Store, 10, Millis(at)));
+        let logged = [0, 9, 10, 11].map(|at| problems.record(ProblemKey::Store, 10, Millis(at)));
         assert_eq!(logged, [false, false, true, false]);
         problems.end(ProblemKey::Store);
-        assert!(!problems.note(ProblemKey::Store, 10, Millis(12)));
-        assert!(problems.note(ProblemKey::Store, 10, Millis(22)));
+        assert!(!problems.record(ProblemKey::Store, 10, Millis(12)));
+        assert!(problems.record(ProblemKey::Store, 10, Millis(22)));
     }
 }

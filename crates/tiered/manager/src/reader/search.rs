@@ -22,19 +22,19 @@ impl Reader {
         log: &Lineage,
         timestamp: i64,
         from: &mut Offset,
-        room: &mut ReserveMemory<'_>,
+        reserve_memory: &mut ReserveMemory<'_>,
     ) -> CachePoll<Option<TimestampAndOffset>> {
         loop {
-            let found = ready!(self.with_segments(id, |segments| {
+            let range = ready!(self.with_segments(id, |segments| {
                 let next = next_segment(segments, log, *from, |segment| segment.max_timestamp >= timestamp);
                 Poll::Ready(next.map_err(RemoteReadError::Gap))
             }))?;
-            let Some(found) = found else { return Poll::Ready(Ok(None)) };
+            let Some(range) = range else { return Poll::Ready(Ok(None)) };
             let (batch, next) =
-                ready!(self.with_caches(|caches, now| caches.search(&found, timestamp, now)))?;
+                ready!(self.with_caches(|caches, now| caches.search(&range, timestamp, now)))?;
             if let Some(bytes) = batch {
                 let hit = Batch::parse(&bytes, 0).and_then(|batch| {
-                    let entry = batch.first_at(timestamp, found.offsets.start, room)?;
+                    let entry = batch.first_at(timestamp, range.offsets.start, reserve_memory)?;
                     Ok(entry.map(|(offset, timestamp)| TimestampAndOffset {
                         offset,
                         timestamp,
@@ -43,7 +43,7 @@ impl Reader {
                 });
                 let hit = hit.map_err(|error| {
                     self.report_corruption(
-                        &found.segment,
+                        &range.segment,
                         &format!("a record before offset {next} is malformed: {error}"),
                     );
                     RemoteReadError::Corrupt

@@ -50,8 +50,8 @@ impl Streams {
     ) -> u64 {
         let streams = self.partitions.entry(partition).or_default();
         let mut stream = Stream { first: from, next: from..=end, bytes, used: now };
-        let known = streams.iter().position(|stream| stream.next.contains(&from));
-        if let Some(earlier) = known.map(|at| streams.remove(at)) {
+        let index = streams.iter().position(|stream| stream.next.contains(&from));
+        if let Some(earlier) = index.map(|at| streams.remove(at)) {
             stream.first = earlier.first;
             stream.bytes = earlier.bytes + if end > *earlier.next.end() { bytes } else { 0 };
         } else if streams.len() >= MAX_STREAMS {

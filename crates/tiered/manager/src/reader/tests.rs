@@ -239,7 +239,7 @@ fn finds_abort_when_the_next_copy_lacks_its_start() {
         assert_eq!(records.aborted, [aborted(2, 4, 2)]);
         assert_eq!(records.end, 4, "later records of the producer may be committed");
         world.log.local_start = 4;
-        world.caches.walks = Default::default();
+        world.caches.abort_scans = Default::default();
         assert_eq!(world.read(2, 1).expect("records").aborted, records.aborted, "the next segment is local");
     }
 }

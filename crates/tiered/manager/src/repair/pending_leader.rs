@@ -50,10 +50,10 @@ struct PendingLeaderChecks {
     backups: Box<dyn CompactedBackups>,
     permits: Semaphore,
     /// Time at which a short listing last succeeded.
-    answered: Mutex<Instant>,
-    failing: WarnEachMinute,
-    unchecked: WarnEachMinute,
-    untiered: WarnEachMinute,
+    last_response: Mutex<Instant>,
+    failure_warning: WarnEachMinute,
+    unchecked_warning: WarnEachMinute,
+    untiered_warning: WarnEachMinute,
 }
 
 /// Runs until the broker stops.
@@ -62,10 +62,10 @@ pub(crate) async fn run(shared: Arc<JobContext>, backups: Box<dyn CompactedBacku
         shared: Arc::clone(&shared),
         backups,
         permits: Semaphore::new(PARALLEL_CHECKS),
-        answered: Mutex::new(Instant::now()),
-        failing: WarnEachMinute::default(),
-        unchecked: WarnEachMinute::default(),
-        untiered: WarnEachMinute::default(),
+        last_response: Mutex::new(Instant::now()),
+        failure_warning: WarnEachMinute::default(),
+        unchecked_warning: WarnEachMinute::default(),
+        untiered_warning: WarnEachMinute::default(),
     });
     let mut tasks = JoinSet::new();
     loop {
@@ -113,7 +113,7 @@ impl PendingLeaderChecks {
         }
         let name = pending_leader.replica.name();
         let Ok(is_outdated) = timeout(UNTIERED_TIMEOUT, self.predates_tiering(pending_leader)).await else {
-            if self.unchecked.warns(self.shared.clock.ticks()) {
+            if self.unchecked_warning.warns(self.shared.clock.ticks()) {
                 warn!(
                     "The object store does not respond. {name} is not tiered, so it serves clients without \
                      being compared with the bucket. Check the object store"
@@ -123,7 +123,7 @@ impl PendingLeaderChecks {
         };
         let mut images = self.shared.image.watch();
         while is_outdated && is_undecided() {
-            if self.untiered.warns(self.shared.clock.ticks()) {
+            if self.untiered_warning.warns(self.shared.clock.ticks()) {
                 warn!(
                     "{name} serves no clients, because its disks date from before tiering was enabled, and \
                      the bucket has newer records. Set remote.storage.enable=true on the topic to continue \
@@ -137,18 +137,18 @@ impl PendingLeaderChecks {
     /// True if the bucket describes the topic as tiered and has newer records. Retries until the object store
     /// responds.
     async fn predates_tiering(&self, pending_leader: &PendingLeader) -> bool {
-        let _turn = self.permits.acquire().await;
-        let trouble = WarnEachMinute::default();
+        let _permit = self.permits.acquire().await;
+        let failure_warning = WarnEachMinute::default();
         loop {
-            let answer =
+            let result =
                 match untiered::is_described_as_tiered(&self.shared, pending_leader.replica.id().topic).await
                 {
                     Ok(true) => self.has_later_segment(pending_leader).await,
                     other => other,
                 };
-            match answer {
+            match result {
                 Ok(is_outdated) => return is_outdated,
-                Err(reason) if trouble.warns(self.shared.clock.ticks()) => {
+                Err(reason) if failure_warning.warns(self.shared.clock.ticks()) => {
                     warn!(
                         "{} waits for the description of its topic: {reason}",
                         pending_leader.replica.name()
@@ -173,7 +173,7 @@ impl PendingLeaderChecks {
 
     /// Returns when the replica may lead.
     async fn check(&self, pending_leader: &PendingLeader) {
-        while let Err(reason) = self.recognize_store(pending_leader).await {
+        while let Err(reason) = self.verify_bucket_identity(pending_leader).await {
             self.warn(pending_leader, &reason);
             sleep(millis(MAX_PAUSE_MS)).await;
         }
@@ -190,7 +190,7 @@ impl PendingLeaderChecks {
             let result = if is_compacted {
                 Box::pin(compacted::catch_up(&self.shared, &*self.backups, pending_leader)).await
             } else {
-                let _turn = self.permits.acquire().await;
+                let _permit = self.permits.acquire().await;
                 Box::pin(resume::catch_up(&self.shared, pending_leader)).await
             };
             match result {
@@ -204,7 +204,7 @@ impl PendingLeaderChecks {
     }
 
     fn warn(&self, pending_leader: &PendingLeader, reason: &str) {
-        if self.failing.warns(self.shared.clock.ticks()) {
+        if self.failure_warning.warns(self.shared.clock.ticks()) {
             warn!(
                 "{} serves no clients until its log is compared with the bucket, which may have newer \
                  records. The comparison failed and will be retried: {reason}",
@@ -215,13 +215,13 @@ impl PendingLeaderChecks {
 
     /// Fails if the replica has lost records and the broker may be connected to the wrong bucket, because an
     /// empty listing would then prove nothing.
-    async fn recognize_store(&self, pending_leader: &PendingLeader) -> Result<(), String> {
+    async fn verify_bucket_identity(&self, pending_leader: &PendingLeader) -> Result<(), String> {
         let JobContext { bucket, owner, replicas, .. } = &*self.shared;
         let has_catalog = replicas.image().topic(REMOTE_METADATA_TOPIC).is_some();
         if !pending_leader.replica.view().has_loss || !has_catalog || owner.generation().is_some() {
             return Ok(());
         }
-        let _turn = self.permits.acquire().await;
+        let _permit = self.permits.acquire().await;
         if owner.history().await?.incarnations().is_empty() {
             return Err(format!(
                 "{bucket} has no claim of this cluster. Check ottla.remote.storage.url and its mount. If they \
@@ -257,17 +257,17 @@ impl PendingLeaderChecks {
         tokio::select! {
             biased;
             has_newer = listing => has_newer,
-            () = self.may_lead_unchecked(pending_leader, &reason) => false,
+            () = self.wait_until_check_can_be_skipped(pending_leader, &reason) => false,
         }
     }
 
     /// Returns once the object store is unresponsive and the topic allows unclean elections. Never returns
     /// while the replica is known to have lost records.
-    async fn may_lead_unchecked(&self, pending_leader: &PendingLeader, reason: &Mutex<String>) {
+    async fn wait_until_check_can_be_skipped(&self, pending_leader: &PendingLeader, reason: &Mutex<String>) {
         let name = pending_leader.replica.name();
         loop {
             sleep(STORE_TIMEOUT).await;
-            if self.answered.lock().elapsed() < STORE_TIMEOUT {
+            if self.last_response.lock().elapsed() < STORE_TIMEOUT {
                 continue;
             }
             let has_loss = pending_leader.replica.view().has_loss;
@@ -277,7 +277,7 @@ impl PendingLeaderChecks {
             let remedy = if has_loss { "Check the object store" } else { LEAD_UNCHECKED };
             self.warn(pending_leader, &format!("{}. {remedy}", *reason.lock()));
         }
-        if self.unchecked.warns(self.shared.clock.ticks()) {
+        if self.unchecked_warning.warns(self.shared.clock.ticks()) {
             warn!(
                 "The object store does not respond. {name} allows unclean elections, so it serves clients \
                  without being compared with the bucket. Check the object store"
@@ -288,14 +288,14 @@ impl PendingLeaderChecks {
     /// Checks for newer objects with a single listing. After a failure, it holds its permit during a pause,
     /// which limits the rate of requests to a failing object store.
     async fn has_newer_objects(&self, pending_leader: &PendingLeader) -> Result<bool, String> {
-        let _turn = self.permits.acquire().await;
+        let _permit = self.permits.acquire().await;
         let result = if pending_leader.replica.is_backed_up() {
             self.backups.has_newer_backup(&self.shared.bucket, pending_leader).await
         } else {
             self.has_later_segment(pending_leader).await
         };
         match result {
-            Ok(_) => *self.answered.lock() = Instant::now(),
+            Ok(_) => *self.last_response.lock() = Instant::now(),
             Err(_) => sleep(RETRY).await,
         }
         result

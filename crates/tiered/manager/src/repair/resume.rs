@@ -12,7 +12,7 @@ use ottla_replica_manager::{ControllerClient as _, PendingLeader, placeholder_ba
 use ottla_storage_core::{Lineage, RemotePrefix};
 use ottla_tiered_core::{
     PartitionSegments, RemoteSegment,
-    repair::{PendingLeaderStep, drop_late_copies, is_behind, plan, resumed_head},
+    repair::{PendingLeaderStep, drop_late_uploads, is_behind, plan, resumed_prefix},
     scan::RecoveredLog,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
@@ -35,37 +35,37 @@ const REPAIR_OBJECTS: &str = "Restore the segment's objects, or delete them to d
 pub(super) async fn catch_up(shared: &JobContext, pending_leader: &PendingLeader) -> Result<bool, String> {
     // Reading the history requires `__remote_log_metadata`, which outdated cluster metadata may lack.
     shared.metadata.want_topic();
-    let known =
+    let catalog =
         shared.metadata.with(pending_leader.replica.id(), PartitionSegments::clone).unwrap_or_default();
-    let inventory = inventory(shared, &pending_leader.replica, &known).await?;
+    let inventory = inventory(shared, &pending_leader.replica, &catalog).await?;
     let state = block_in_place(|| pending_leader.log()).ok_or(NO_DISK)?;
     let log = &state.lineage;
-    if known.finished().any(|segment| inventory.lacks(&segment) && is_behind(log, &segment)) {
+    if catalog.finished().any(|segment| inventory.lacks(&segment) && is_behind(log, &segment)) {
         // The objects may have expired, or this broker may be connected to the wrong bucket.
         shared.owner.confirm().await?;
     }
-    let mut whole = inventory
-        .intact_segments(&known, pending_leader.active_base())
+    let mut intact = inventory
+        .intact_segments(&catalog, pending_leader.active_base())
         .map_err(|corruption| format!("{corruption}. {REPAIR_OBJECTS}"))?;
-    drop_late_copies(&state, pending_leader.leader_epoch, &mut whole);
-    let deleted_end = inventory.deleted_end(&known);
-    let head = match plan(&state, pending_leader.leader_epoch, &whole, deleted_end) {
+    drop_late_uploads(&state, pending_leader.leader_epoch, &mut intact);
+    let deleted_end = inventory.deleted_end(&catalog);
+    let prefix = match plan(&state, pending_leader.leader_epoch, &intact, deleted_end) {
         PendingLeaderStep::SkipEpochs(used) => {
             return skip_epochs(shared, pending_leader, used).await.map(|()| false);
         }
         PendingLeaderStep::ContinueAfter(last) => {
             let end = last.offsets.end;
-            read_head(shared, log, whole, end, (&known, deleted_end)).await?
+            read_remote_prefix(shared, log, intact, end, (&catalog, deleted_end)).await?
         }
         PendingLeaderStep::StartAt(start) => RemotePrefix::empty_at(start),
         PendingLeaderStep::AttachRemotePrefix(last) => {
-            return attach_head(shared, pending_leader, log, last, &whole).await.map(|()| true);
+            return attach_remote_prefix(shared, pending_leader, log, last, &intact).await.map(|()| true);
         }
         PendingLeaderStep::AdvanceStart(to) => return advance_start(pending_leader, to).map(|()| true),
         PendingLeaderStep::Lead => return Ok(true),
     };
-    let end = head.local_start;
-    if !block_in_place(|| pending_leader.continue_after(head)) {
+    let end = prefix.local_start;
+    if !block_in_place(|| pending_leader.continue_after(prefix)) {
         return Err(NO_DISK.to_owned());
     }
     shared.counts.resumed_partitions.add(1);
@@ -93,53 +93,54 @@ fn advance_start(pending_leader: &PendingLeader, to: Offset) -> Result<(), Strin
 }
 
 /// Serves the lost oldest segments of a log from the bucket.
-async fn attach_head(
+async fn attach_remote_prefix(
     shared: &JobContext,
     pending_leader: &PendingLeader,
     log: &Lineage,
     last: &RemoteSegment,
-    whole: &[RemoteSegment],
+    intact: &[RemoteSegment],
 ) -> Result<(), String> {
     let read = scan::indexes(&shared.bucket, last).await.map_err(|error| error.to_string())?;
     let indexes = read.map_err(|corruption| format!("{corruption}. {REPAIR_OBJECTS}"))?;
     let end = last.offsets.end.min(log.local_start);
     let log_start = pending_leader.replica.view().log_start;
-    let head =
-        RecoveredLog::head_of(log, log_start, whole, last, &indexes.epochs, indexes.producers_before(end));
-    if head.has_records() {
-        let placeholder_batches = placeholder_batches(&head, log.local_start, Millis(last.max_timestamp)).ok_or_else(|| {
+    let prefix =
+        RecoveredLog::prefix_of(log, log_start, intact, last, &indexes.epochs, indexes.producers_before(end));
+    if prefix.has_records() {
+        let placeholder_batches = placeholder_batches(&prefix, log.local_start, Millis(last.max_timestamp)).ok_or_else(|| {
             format!(
                 "its files with the offsets {end} to {} are lost, and no empty segment can replace them. Restore \
                  the files, or stop the broker and move the partition's directory away",
                 log.local_start - 1
             )
         })?;
-        block_in_place(|| pending_leader.attach_head(&head, &placeholder_batches)).ok_or(NO_DISK)?;
+        block_in_place(|| pending_leader.attach_remote_prefix(&prefix, &placeholder_batches))
+            .ok_or(NO_DISK)?;
         warn!(
             "{} has lost its oldest local segments. It serves the offsets {} to {} from the bucket",
             pending_leader.replica.name(),
-            head.log_start,
-            head.local_start - 1
+            prefix.log_start,
+            prefix.local_start - 1
         );
     }
     Ok(())
 }
 
 /// Reads the remote prefix of the log, up to `end`, from the bucket.
-async fn read_head(
+async fn read_remote_prefix(
     shared: &JobContext,
     log: &Lineage,
-    whole: Vec<RemoteSegment>,
+    intact: Vec<RemoteSegment>,
     end: Offset,
-    (known, deleted_end): (&PartitionSegments, Offset),
+    (catalog, deleted_end): (&PartitionSegments, Offset),
 ) -> Result<RemotePrefix, String> {
-    let read = scan::chain(&shared.bucket, whole, log.log_start..log.local_start).await;
-    let (chain, problems) = read.map_err(|error| error.to_string())?;
-    if chain.head.local_start != end {
+    let read = scan::chain(&shared.bucket, intact, log.log_start..log.local_start).await;
+    let (recovered, problems) = read.map_err(|error| error.to_string())?;
+    if recovered.prefix.local_start != end {
         let corruption = problems.first().map_or("the last segment has wrong leader epochs", String::as_str);
         return Err(format!("{corruption}. {REPAIR_OBJECTS}"));
     }
-    resumed_head(log, chain, known, deleted_end).map_err(|gap| {
+    resumed_prefix(log, recovered, catalog, deleted_end).map_err(|gap| {
         format!(
             "the bucket lacks the offsets {} to {}, and the outdated local log has some of them. Restore the \
              objects, or stop the broker and move the partition's directory away",
@@ -158,9 +159,9 @@ pub(super) async fn skip_epochs(
     let request = epoch_request(shared, pending_leader, used).ok_or("the partition or the broker is gone")?;
     let response = shared.controller.alter_partition(request).await;
     let response = response.map_err(|error| format!("the request to the controller failed: {error}"))?;
-    let answer = response.topics.first().and_then(|topic| topic.partitions.first());
-    let error = ErrorCode(answer.map_or(response.error_code, |answer| answer.error_code));
-    let Some(answer) = answer.filter(|answer| answer.leader_epoch > used) else {
+    let partition = response.topics.first().and_then(|topic| topic.partitions.first());
+    let error = ErrorCode(partition.map_or(response.error_code, |partition| partition.error_code));
+    let Some(partition) = partition.filter(|partition| partition.leader_epoch > used) else {
         return Err(format!(
             "leader epoch {used} was used before, and the controller did not assign a higher one ({error}). \
              Make an Ottla node of this version the active controller"
@@ -170,7 +171,7 @@ pub(super) async fn skip_epochs(
         "The metadata of {} is older than its records, which have leader epoch {used}. The partition \
          continues with epoch {}",
         pending_leader.replica.name(),
-        answer.leader_epoch
+        partition.leader_epoch
     );
     Ok(())
 }

@@ -34,10 +34,10 @@ pub(crate) fn schedule(
     log: &LeaderLog,
     now: Millis,
 ) -> ScrubSchedule {
-    let basis = GapCheckKey { leader_epoch: log.leader_epoch, resets: shared.metadata.resets() };
+    let check_key = GapCheckKey { leader_epoch: log.leader_epoch, resets: shared.metadata.resets() };
     let mut schedules = shared.scrubs.0.lock();
     let schedule = schedules.entry(id).or_insert_with(|| ScrubSchedule::new(now, shared.random()));
-    schedule.check_for_gap(basis, || segments.remote_gap(&log.lineage).is_some());
+    schedule.check_for_gap(check_key, || segments.remote_gap(&log.lineage).is_some());
     *schedule
 }
 
@@ -47,13 +47,13 @@ pub(crate) fn schedule(
 /// A message that states the cause and the remedy.
 pub(crate) async fn scrub(leadership: &Leadership) -> Result<(), String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
-    let basis = GapCheckKey { leader_epoch: *epoch, resets: shared.metadata.resets() };
+    let check_key = GapCheckKey { leader_epoch: *epoch, resets: shared.metadata.resets() };
     let before = decide(leadership, |segments, _| segments.clone())?;
     let inventory = inventory(shared, replica, &before).await?;
     add_missing_to_catalog(leadership, &inventory).await?;
     let absent = before.finished().filter(|segment| inventory.lacks(segment)).collect();
     let lost = copy_again(leadership, absent).await?;
-    report(leadership, basis, &inventory, &lost)?;
+    report(leadership, check_key, &inventory, &lost)?;
     retire_unused(leadership, &inventory).await
 }
 
@@ -61,9 +61,12 @@ pub(crate) async fn scrub(leadership: &Leadership) -> Result<(), String> {
 /// segments that are in the catalog.
 async fn retire_unused(leadership: &Leadership, inventory: &PartitionInventory) -> Result<(), String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
-    let Some(old) = shared.owner.store_now().map(|now| shared.abandoned_before(now)) else { return Ok(()) };
-    let unused =
-        decide(leadership, |segments, log| segments.unused(log, &inventory.listed, &inventory.scan, old))?;
+    let Some(abandoned_before) = shared.owner.store_now().map(|now| shared.abandoned_before(now)) else {
+        return Ok(());
+    };
+    let unused = decide(leadership, |segments, log| {
+        segments.unused(log, &inventory.listed, &inventory.scan, abandoned_before)
+    })?;
     if !unused.is_empty() {
         shared.owner.confirm().await?;
     }
@@ -143,11 +146,11 @@ async fn copy_again(
         shared.owner.confirm().await?;
     }
     for segment in absent {
-        let copies = replica.tiering().is_some_and(|tiering| tiering.uploads_enabled);
+        let uploads_enabled = replica.tiering().is_some_and(|tiering| tiering.uploads_enabled);
         let log = block_in_place(|| leadership.log())?;
         match decide(leadership, |segments, _| segments.remedy(&local(&log), &segment))? {
             Remedy::Ignore => {}
-            Remedy::CopyAgain(bases) if copies => {
+            Remedy::CopyAgain(bases) if uploads_enabled => {
                 for base in bases {
                     Box::pin(copy(leadership, base, Purpose::Again)).await?;
                 }
@@ -170,7 +173,7 @@ async fn copy_again(
 /// changed.
 fn report(
     leadership: &Leadership,
-    basis: GapCheckKey,
+    check_key: GapCheckKey,
     inventory: &PartitionInventory,
     lost: &[Arc<RemoteSegment>],
 ) -> Result<(), String> {
@@ -179,10 +182,10 @@ fn report(
     let missing: Vec<_> = lost.iter().map(|segment| segment.offsets.clone()).chain(gap).collect();
     let mut schedules = shared.scrubs.0.lock();
     let Some(schedule) = schedules.get_mut(&replica.id()) else { return Ok(()) };
-    let is_news = schedule.missing() != missing.len();
-    schedule.scrubbed(basis, missing.len(), shared.clock.ticks());
+    let has_changed = schedule.missing() != missing.len();
+    schedule.on_scrub_finished(check_key, missing.len(), shared.clock.ticks());
     drop(schedules);
-    if is_news && let Some(first) = missing.iter().min_by_key(|offsets| offsets.start) {
+    if has_changed && let Some(first) = missing.iter().min_by_key(|offsets| offsets.start) {
         let corruption = inventory.scan.corrupt.iter().find(|(objects, _)| first.contains(&objects.base));
         error!(
             "The bucket lacks the offsets {} to {} of {}: {}. Restore the objects, or delete the records before \

@@ -17,7 +17,7 @@ pub(crate) const VALID_MS: i64 = 60_000;
 /// The segments that replicas want to offload, and those that are verified and may be offloaded.
 #[derive(Default)]
 pub(crate) struct Offloads {
-    pub(crate) wanted: Mutex<HashMap<TopicPartitionId, Vec<Arc<RemoteSegment>>>>,
+    pub(crate) requested: Mutex<HashMap<TopicPartitionId, Vec<Arc<RemoteSegment>>>>,
     /// The monotonic times of successful checks.
     pub(crate) verified: Mutex<HashMap<SegmentId, Millis>>,
     pub(crate) has_work: Notify,
@@ -37,7 +37,7 @@ impl Offloads {
         let is_verified = |id| verified.get(&id).is_some_and(|at| now.since(*at) < VALID_MS);
         let (end, unverified) = segments.verified_end(log, wanted, &is_verified, MAX_SEGMENTS);
         if let Some(partition) = unverified.first().map(|first| first.partition) {
-            self.wanted.lock().insert(partition, unverified);
+            self.requested.lock().insert(partition, unverified);
             self.has_work.notify_one();
         }
         end

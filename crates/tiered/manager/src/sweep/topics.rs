@@ -39,8 +39,8 @@ struct ListingTrigger {
 /// State that is carried from one sweep to the next.
 #[derive(Default)]
 pub(super) struct MissingTopicSweep {
-    occasion: ListingTrigger,
-    /// Monotonic time at which the bucket is listed again even if `occasion` has not changed.
+    trigger: ListingTrigger,
+    /// Monotonic time at which the bucket is listed again even if `listing_trigger` has not changed.
     next_listing: Millis,
     /// The last decision about each topic that is not in use.
     decided: BTreeMap<TopicId, (Presence, TopicCleanupAction)>,
@@ -49,12 +49,12 @@ pub(super) struct MissingTopicSweep {
 impl MissingTopicSweep {
     /// Returns the number of topics in their grace period.
     pub(super) fn deleted(&self) -> usize {
-        self.decided.values().filter(|(_, fate)| matches!(fate, TopicCleanupAction::Wait(_))).count()
+        self.decided.values().filter(|(_, action)| matches!(action, TopicCleanupAction::Wait(_))).count()
     }
 
     /// Returns the number of topics that are missing without evidence of a deletion.
     pub(super) fn orphaned(&self) -> usize {
-        self.decided.values().filter(|(_, fate)| *fate == TopicCleanupAction::Orphaned).count()
+        self.decided.values().filter(|(_, action)| *action == TopicCleanupAction::Orphaned).count()
     }
 
     /// True if objects are waiting for their grace period to end, or for an operator.
@@ -65,19 +65,19 @@ impl MissingTopicSweep {
     /// Takes the next steps if something has changed or the next listing is due. An error message includes
     /// the remedy.
     pub(super) async fn sweep(&mut self, shared: &JobContext) -> Result<(), String> {
-        let occasion = occasion(shared);
-        if !occasion.leaders.contains(&shared.replicas.node()) {
+        let trigger = listing_trigger(shared);
+        if !trigger.leaders.contains(&shared.replicas.node()) {
             *self = Self::default();
             return Ok(());
         }
-        if occasion == self.occasion && shared.clock.ticks() < self.next_listing {
+        if trigger == self.trigger && shared.clock.ticks() < self.next_listing {
             return Ok(());
         }
         let mut listed = notices::list(&shared.bucket).await.map_err(|error| error.to_string())?;
-        for id in occasion.missing.keys() {
+        for id in trigger.missing.keys() {
             listed.entry(*id).or_default();
         }
-        if occasion.removals > 0 {
+        if trigger.removals > 0 {
             add_late_uploads(shared, &mut listed).await.map_err(|error| error.to_string())?;
         }
         listed.retain(|id, kinds| {
@@ -87,35 +87,35 @@ impl MissingTopicSweep {
         self.decided.retain(|id, _| listed.contains_key(id));
         listed.retain(|id, kinds| !self.is_unchanged(shared, *id, kinds));
         self.advance_all(shared, listed.into_keys().collect()).await?;
-        self.occasion = occasion;
+        self.trigger = trigger;
         self.next_listing = shared.clock.ticks().plus(interval_ms(shared, self.has_work()));
         Ok(())
     }
 
     /// True if the last decision about a topic is still valid, so that its notices need not be read again.
     fn is_unchanged(&self, shared: &JobContext, id: TopicId, kinds: &[NoticeKind]) -> bool {
-        let Some((seen, fate)) = self.decided.get(&id) else { return false };
-        fate.still_holds(kinds, shared.grace()) && *seen == presence(shared, id)
+        let Some((seen, action)) = self.decided.get(&id) else { return false };
+        action.still_holds(kinds, shared.grace()) && *seen == presence(shared, id)
     }
 
     /// Advances the topics whose deletion is certain, and then the others. A failure for one topic does not
     /// block the others.
     async fn advance_all(&mut self, shared: &JobContext, ids: Vec<TopicId>) -> Result<(), String> {
         let mut result = Ok(());
-        let mut doubtful = Vec::new();
+        let mut unconfirmed = Vec::new();
         for id in ids {
             // First try without confirming the image, which is slow and which an applied deletion does not
             // need.
             match self.advance(shared, id, false).await {
                 Ok(true) => {}
-                Ok(false) => doubtful.push(id),
+                Ok(false) => unconfirmed.push(id),
                 Err(reason) => result = Err(reason),
             }
         }
-        if !doubtful.is_empty() {
+        if !unconfirmed.is_empty() {
             confirm_image(shared).await?;
         }
-        for id in doubtful {
+        for id in unconfirmed {
             result = result.and(self.advance(shared, id, true).await.map(drop));
         }
         result
@@ -127,17 +127,17 @@ impl MissingTopicSweep {
         for _ in 0..MAX_STEPS {
             let notices = notices::read(&shared.bucket, id).await?;
             let presence = presence(shared, id);
-            let fate = notices.next_action(presence, shared.grace());
-            let is_new = self.decided.get(&id) != Some(&(presence, fate));
+            let action = notices.next_action(presence, shared.grace());
+            let is_new = self.decided.get(&id) != Some(&(presence, action));
             if is_new && !is_current && notices.applied_deletion(presence).is_none() {
                 return Ok(false);
             }
-            self.decided.insert(id, (presence, fate));
+            self.decided.insert(id, (presence, action));
             if is_new {
-                report(shared, id, fate);
+                report(shared, id, action);
             }
-            perform(shared, id, fate).await?;
-            if !matches!(fate, TopicCleanupAction::Write(..)) {
+            perform(shared, id, action).await?;
+            if !matches!(action, TopicCleanupAction::Write(..)) {
                 break;
             }
         }
@@ -166,8 +166,8 @@ async fn add_late_uploads(shared: &JobContext, listed: &mut notices::Listing) ->
     Ok(())
 }
 
-async fn perform(shared: &JobContext, id: TopicId, fate: TopicCleanupAction) -> Result<(), String> {
-    match fate {
+async fn perform(shared: &JobContext, id: TopicId, action: TopicCleanupAction) -> Result<(), String> {
+    match action {
         TopicCleanupAction::Keep | TopicCleanupAction::Orphaned | TopicCleanupAction::Wait(_) => Ok(()),
         TopicCleanupAction::RemoveNotices => {
             shared.owner.confirm().await?;
@@ -181,8 +181,8 @@ async fn perform(shared: &JobContext, id: TopicId, fate: TopicCleanupAction) -> 
     }
 }
 
-fn report(shared: &JobContext, id: TopicId, fate: TopicCleanupAction) {
-    match fate {
+fn report(shared: &JobContext, id: TopicId, action: TopicCleanupAction) {
+    match action {
         TopicCleanupAction::Orphaned => warn!(
             "The bucket has objects of the topic with the id {id}. The metadata has neither that topic nor its \
              deletion, so the objects stay. See ottla remote list, then run ottla remote undelete or purge"
@@ -198,7 +198,7 @@ fn report(shared: &JobContext, id: TopicId, fate: TopicCleanupAction) {
 
 /// Computes the [`ListingTrigger`] from the image and the catalog, and forgets the partitions that are gone
 /// from both.
-fn occasion(shared: &JobContext) -> ListingTrigger {
+fn listing_trigger(shared: &JobContext) -> ListingTrigger {
     let image = shared.image.get();
     let mut missing = BTreeMap::new();
     TimeSlice::begin().for_each(shared.metadata.partitions(), |id| {
@@ -210,8 +210,8 @@ fn occasion(shared: &JobContext) -> ListingTrigger {
             }
         }
     });
-    let homes = image.topic(REMOTE_METADATA_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
-    let leaders = homes.map(|partition| partition.leader).collect();
+    let partitions = image.topic(REMOTE_METADATA_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
+    let leaders = partitions.map(|partition| partition.leader).collect();
     ListingTrigger { removals: image.removed_topics.removals(), leaders, missing }
 }
 
@@ -220,8 +220,8 @@ fn is_responsible(shared: &JobContext, topic: TopicId) -> bool {
     let image = shared.image.load();
     let catalog = image.topic(REMOTE_METADATA_TOPIC).filter(|catalog| !catalog.partitions.is_empty());
     let first = TopicPartitionId { topic, partition: 0 };
-    let home = catalog.and_then(|it| it.partition(metadata_partition(first, it.partition_count())));
-    home.is_some_and(|home| home.leader == shared.replicas.node())
+    let partition = catalog.and_then(|it| it.partition(metadata_partition(first, it.partition_count())));
+    partition.is_some_and(|partition| partition.leader == shared.replicas.node())
 }
 
 fn presence(shared: &JobContext, id: TopicId) -> Presence {

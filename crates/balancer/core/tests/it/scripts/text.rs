@@ -9,7 +9,7 @@ use crate::world::MIB;
 /// Returns one line for each request. Brokers with equal settings share a line.
 pub(super) fn actions(actions: &Actions) -> Vec<String> {
     let mut settings: BTreeMap<_, String> = BTreeMap::new();
-    for setting in &actions.settings {
+    for setting in &actions.config_changes {
         let key = setting.key.split('.').next().unwrap().replace("replica", "dirs");
         let value = setting.value.as_deref().unwrap_or("none");
         settings.entry(&setting.resource).or_default().push_str(&format!(" {key}={value}"));

@@ -84,8 +84,9 @@ impl Cluster {
         let is_previous = leader.leader_epoch() + 1 == self.partition.leader_epoch
             && self.partition.leader == leader.node();
         let pending = leader.pending_isr().map(|asked| (mask(&asked.isr), self.accepts(asked)));
-        (mask(leader.isr()), leader.has_min_isr(), is_previous, pending, leader.remotes().len()).hash(state);
-        for remote in leader.remotes() {
+        (mask(leader.isr()), leader.has_min_isr(), is_previous, pending, leader.followers().len())
+            .hash(state);
+        for remote in leader.followers() {
             (remote.log_end.max(leader.high_watermark()), remote.last_caught_up == Millis(0)).hash(state);
         }
     }

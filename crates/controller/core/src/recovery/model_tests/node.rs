@@ -95,7 +95,7 @@ impl Node {
     pub(super) fn write(&mut self) {
         let batch = batch(self.log.end());
         self.log.records.extend(self.replica.leads());
-        self.replica.appended((NOW, NOW), &batch, Origin::Client, None, &mut Effects::default());
+        self.replica.on_appended((NOW, NOW), &batch, Origin::Client, None, &mut Effects::default());
     }
 
     /// Deletes the first record.
@@ -143,7 +143,7 @@ impl Node {
         }
         if let Some(epoch) = leader.log.get(offset) {
             self.log.records.push(epoch);
-            self.replica.replicated(NOW, &batch(offset), epoch, None, &mut Effects::default());
+            self.replica.on_replicated(NOW, &batch(offset), epoch, None, &mut Effects::default());
         }
         self.on(Event::LeaderProgress { high_watermark: leader.replica.high_watermark(), log_start });
     }

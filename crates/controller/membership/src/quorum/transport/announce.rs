@@ -10,7 +10,7 @@ use ottla_types::{ErrorCode, WarnOnce, warn_once};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::{Inner, explain};
+use super::{SenderState, explain_refusal};
 
 /// Time between two announcements of a node that knows no leader.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(300);
@@ -53,7 +53,7 @@ impl LeaderlessWarning {
 
 /// Announces this node, with its address, to all controllers that may know a leader. Pauses while there is a
 /// leader.
-pub(super) async fn announce(sender: Weak<Inner>, quorum: Handle<Controller>) {
+pub(super) async fn announce(sender: Weak<SenderState>, quorum: Handle<Controller>) {
     let mut status = quorum.status();
     let connections = match sender.upgrade() {
         Some(sender) => sender.identity.connections(),
@@ -84,23 +84,24 @@ pub(super) async fn announce(sender: Weak<Inner>, quorum: Handle<Controller>) {
             // A leader reacts by sending raft messages. The response itself only shows whether this node is
             // refused.
             requests.push(async move {
-                let answer = peer.request::<OttlaRaftRequest>(0..=0, |_| request).await;
+                let response = peer.request::<OttlaRaftRequest>(0..=0, |_| request).await;
                 // No controller has helped so far, so another node may have taken over this address.
                 // Reporting that makes the peer reconnect eventually.
                 peer.suspect_wrong_node();
-                (address, answer.ok().map(|(_, answer)| ErrorCode(answer.error_code)))
+                (address, response.ok().map(|(_, response)| ErrorCode(response.error_code)))
             });
         }
         drop(sender);
-        let mut answers = join_all(requests).await;
-        answers.sort();
+        let mut responses = join_all(requests).await;
+        responses.sort();
         let name = |(host, port): &(String, u16)| format!("{host}:{port}");
-        let unreachable = answers.iter().filter(|(_, code)| code.is_none()).map(|(address, _)| name(address));
+        let unreachable =
+            responses.iter().filter(|(_, code)| code.is_none()).map(|(address, _)| name(address));
         warning.log_if_due(&unreachable.collect::<Vec<_>>());
-        let refusals = answers
+        let refusals = responses
             .iter()
             .filter_map(|(address, code)| Some((address, code.filter(|code| is_refusal(*code))?)))
-            .map(|(address, code)| format!("{}: {}", name(address), explain(code)));
+            .map(|(address, code)| format!("{}: {}", name(address), explain_refusal(code)));
         let refusals = refusals.collect::<Vec<_>>().join("; ");
         if refusals.is_empty() {
             warnings.resolve();

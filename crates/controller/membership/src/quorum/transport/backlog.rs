@@ -103,33 +103,33 @@ impl Backlog {
     }
 
     /// Records that the member has answered on [`Lane::Bypass`].
-    pub(super) fn overtaken(&mut self) {
+    pub(super) fn record_bypass_response(&mut self) {
         if self.link == LinkState::Healthy && self.is_long() {
             self.link = LinkState::Slow;
         }
     }
 
     /// Records the start of an outgoing request.
-    pub(super) fn asked(&mut self) {
+    pub(super) fn record_request(&mut self) {
         if self.requests == RequestState::Answered {
             self.requests = RequestState::Waiting;
         }
     }
 
     /// Records a response to an outgoing request. A refusal counts too, so that polling cannot bypass it.
-    pub(super) fn answered(&mut self) {
+    pub(super) fn record_response(&mut self) {
         self.requests = RequestState::Answered;
         self.is_polled = false;
     }
 
     /// Records that an outgoing request got no response.
-    pub(super) fn failed(&mut self) {
+    pub(super) fn record_failure(&mut self) {
         self.requests = RequestState::Failed;
     }
 
     /// Records a poll. It has no effect while outgoing requests get responses, because the member then polled
     /// only because this node was late.
-    pub(super) fn polled(&mut self) {
+    pub(super) fn record_poll(&mut self) {
         self.is_polled = self.requests != RequestState::Answered;
         if self.requests == RequestState::Waiting && self.link == LinkState::Healthy && !self.sizes.is_empty()
         {
@@ -189,7 +189,7 @@ mod tests {
             backlog.admit(&entries);
             assert_eq!(backlog.admit(&message(MessageType::MsgHeartbeat)), Some(lane));
             if is_overtaken {
-                backlog.overtaken();
+                backlog.record_bypass_response();
             }
             backlog.remove(payload(&entries).expect("has entries"), delivered);
         }
@@ -200,13 +200,13 @@ mod tests {
         let mut backlog = Backlog::default();
         let heartbeat = message(MessageType::MsgHeartbeat);
         let steps: [(fn(&mut Backlog), _, _); 7] = [
-            (Backlog::polled, Lane::Main, Lane::Main),
-            (Backlog::asked, Lane::Main, Lane::Main),
-            (Backlog::polled, Lane::Poll, Lane::Main),
-            (Backlog::failed, Lane::Poll, Lane::Poll),
-            (Backlog::asked, Lane::Poll, Lane::Poll),
-            (Backlog::answered, Lane::Main, Lane::Main),
-            (Backlog::failed, Lane::Main, Lane::Main),
+            (Backlog::record_poll, Lane::Main, Lane::Main),
+            (Backlog::record_request, Lane::Main, Lane::Main),
+            (Backlog::record_poll, Lane::Poll, Lane::Main),
+            (Backlog::record_failure, Lane::Poll, Lane::Poll),
+            (Backlog::record_request, Lane::Poll, Lane::Poll),
+            (Backlog::record_response, Lane::Main, Lane::Main),
+            (Backlog::record_failure, Lane::Main, Lane::Main),
         ];
         for (index, (step, of_heartbeat, of_entries)) in (1..).zip(steps) {
             step(&mut backlog);
@@ -221,12 +221,12 @@ mod tests {
         let entries = append(1, 2000);
         for lane in [Lane::Poll, Lane::Main] {
             backlog.admit(&entries);
-            backlog.asked();
-            backlog.polled();
+            backlog.record_request();
+            backlog.record_poll();
             assert_eq!(backlog.admit(&message(MessageType::MsgHeartbeat)), Some(lane));
-            backlog.failed();
+            backlog.record_failure();
             backlog.remove(payload(&entries).expect("has entries"), false);
-            backlog.answered();
+            backlog.record_response();
         }
     }
 

@@ -7,7 +7,7 @@ use tracing::debug;
 use crate::quorum::Quorum;
 
 /// Maximum number of endpoints that are kept per node. Further ones are ignored.
-const ENDPOINTS: usize = 16;
+const MAX_ENDPOINTS: usize = 16;
 
 /// Passes a request that came over `connection` to the quorum. The caller has checked its cluster id and node
 /// ids.
@@ -19,7 +19,7 @@ pub fn deliver(
     connection: u64,
     request: &OttlaRaftRequest,
 ) -> Result<(), RejectedSender> {
-    let endpoints = request.endpoints.iter().take(ENDPOINTS).map(|at| VoterEndpoint {
+    let endpoints = request.endpoints.iter().take(MAX_ENDPOINTS).map(|at| VoterEndpoint {
         name: at.name.as_str().into(),
         host: at.host.as_str().into(),
         port: at.port,

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 use uuid::Uuid;
 
-use super::{Inner, Sender, deliver};
+use super::{Sender, SenderState, deliver};
 
 /// Tag of an empty field that marks a request as a poll. In the response, the same field contains the request
 /// that the leader would have sent.
@@ -29,7 +29,7 @@ pub(super) const POLL_TAG: i32 = 1;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Placeholder connection id for polled messages. It replaces the leader's broken connection as the one last
 /// used, so that closing the broken connection does not trigger an election.
-const POLLED: u64 = u64::MAX;
+const POLL_CONNECTION_ID: u64 = u64::MAX;
 
 /// The last request that this node received from the leader.
 #[derive(Clone, Copy)]
@@ -42,20 +42,20 @@ pub(super) struct LastLeaderRequest {
 impl Sender {
     /// Records a request that the quorum has accepted. If it is a poll, adds the pending messages to
     /// `response`.
-    pub fn accepted(&self, request: &OttlaRaftRequest, response: &mut OttlaRaftResponse) {
+    pub fn on_request_accepted(&self, request: &OttlaRaftRequest, response: &mut OttlaRaftResponse) {
         let Self(sender) = self;
         let from = request.sender_raft_id.cast_unsigned();
         // Ignore a raft id that the sender's node id and directory id cannot produce.
-        let names =
+        let valid_raft_ids =
             [Uuid::nil(), request.from_directory_id].map(|directory| raft_id(request.from, directory));
-        if !names.contains(&from) {
+        if !valid_raft_ids.contains(&from) {
             return;
         }
         if sender.follows(from) {
             // At least two heartbeats are due within this delay, and an election takes at least twice as long
             // to begin.
             let poll_from = Instant::now() + sender.identity.timeout / 4;
-            *sender.heard.lock() = Some(LastLeaderRequest { raft_id: from, poll_from });
+            *sender.last_leader_request.lock() = Some(LastLeaderRequest { raft_id: from, poll_from });
         }
         if !request.unknown_tagged_fields.contains_key(&POLL_TAG)
             || sender.leader() != Some(sender.identity.node_id)
@@ -71,7 +71,7 @@ impl Sender {
     }
 }
 
-impl Inner {
+impl SenderState {
     fn leader(&self) -> Option<NodeId> {
         self.quorum.get()?.status().borrow().leader
     }
@@ -83,35 +83,37 @@ impl Inner {
 
     /// True if requests to this member should be polls. A voter that knows no leader also polls with its vote
     /// requests, because any member may be a leader that cannot connect to it.
-    pub(super) fn polls(&self, member: u64) -> bool {
+    pub(super) fn should_poll(&self, member: u64) -> bool {
         self.leader().is_none() || self.silent_leader() == Some(member)
     }
 
     /// Returns the leader's raft id if requests from it have stopped arriving.
     fn silent_leader(&self) -> Option<u64> {
-        let heard = (*self.heard.lock())?;
-        (heard.poll_from <= Instant::now() && self.follows(heard.raft_id)).then_some(heard.raft_id)
+        let last_request = (*self.last_leader_request.lock())?;
+        (last_request.poll_from <= Instant::now() && self.follows(last_request.raft_id))
+            .then_some(last_request.raft_id)
     }
 
     /// Passes the messages in a poll's response to the quorum, after the same checks as for a request.
     pub(super) fn deliver_polled(&self, leader: u64, mut field: Bytes) {
         let Some(quorum) = self.quorum.get() else { return };
         if self.leader().is_none() {
-            *self.heard.lock() = Some(LastLeaderRequest { raft_id: leader, poll_from: Instant::now() });
+            *self.last_leader_request.lock() =
+                Some(LastLeaderRequest { raft_id: leader, poll_from: Instant::now() });
         }
         let request = decode::<OttlaRaftRequest>(api::OTTLA_RAFT, 0, &mut field).ok().filter(|request| {
             *request.cluster_id == *self.identity.cluster_id
                 && Some(request.from) == node_of(leader)
                 && request.to == self.identity.node_id
         });
-        if request.is_none_or(|request| deliver(quorum, POLLED, &request).is_err()) {
+        if request.is_none_or(|request| deliver(quorum, POLL_CONNECTION_ID, &request).is_err()) {
             debug!("Refused the polled messages of controller {}", node_of(leader).unwrap_or(-1));
         }
     }
 }
 
 /// Sends requests to a silent leader, so that its messages can return in the responses.
-pub(super) async fn poll(sender: Weak<Inner>, quorum: Handle<Controller>) {
+pub(super) async fn poll(sender: Weak<SenderState>, quorum: Handle<Controller>) {
     let own = node_of(quorum.raft_id());
     let mut status = quorum.status();
     while status.wait_for(|status| status.leader.is_some() && status.leader != own).await.is_ok() {
@@ -120,7 +122,8 @@ pub(super) async fn poll(sender: Weak<Inner>, quorum: Handle<Controller>) {
             sender.probe(leader);
         }
         let soon = Instant::now() + POLL_INTERVAL;
-        let next = sender.heard.lock().map_or(soon, |heard| heard.poll_from.max(soon));
+        let next =
+            sender.last_leader_request.lock().map_or(soon, |last_request| last_request.poll_from.max(soon));
         drop(sender);
         sleep_until(next).await;
     }

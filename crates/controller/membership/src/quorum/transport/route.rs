@@ -21,14 +21,14 @@ use tracing::debug;
 use uuid::Uuid;
 
 use super::{
-    Inner,
+    SenderState,
     backlog::{Backlog, Lane, is_snapshot, payload},
-    explain,
+    explain_refusal,
     poll::POLL_TAG,
 };
 
 /// Maximum number of messages that wait for a connection. Further ones are dropped.
-const QUEUE: usize = 512;
+const QUEUE_CAPACITY: usize = 512;
 /// Size of the messages in one request, in bytes, after which no further message is added.
 const REQUEST_BYTES: usize = 1 << 20;
 /// Delay after a refusal, because an immediate retry would be refused too.
@@ -48,7 +48,7 @@ pub(super) struct Member {
     raft_id: u64,
     backlog: Mutex<Backlog>,
     /// The queue of [`Lane::Poll`], which has no task.
-    polled: Mutex<mpsc::Receiver<Item>>,
+    poll_queue: Mutex<mpsc::Receiver<Item>>,
     /// Directory id of the last process that has answered at the member's address.
     directory: Mutex<Option<Uuid>>,
     warnings: WarnOnce,
@@ -56,11 +56,11 @@ pub(super) struct Member {
 
 impl Route {
     pub(super) fn new(raft_id: u64) -> Self {
-        let (queue, waiting) = mpsc::channel(QUEUE);
+        let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
         let member = Member {
             raft_id,
             backlog: Mutex::default(),
-            polled: Mutex::new(waiting),
+            poll_queue: Mutex::new(waiting),
             directory: Mutex::default(),
             warnings: WarnOnce::default(),
         };
@@ -68,7 +68,7 @@ impl Route {
     }
 
     /// Queues a message or drops it.
-    pub(super) fn send(&mut self, sender: &Arc<Inner>, message: Message) {
+    pub(super) fn send(&mut self, sender: &Arc<SenderState>, message: Message) {
         let Some(lane) = self.member.backlog.lock().admit(&message) else { return };
         if let Err(refused) = self.queue(sender, lane).try_send(Some(message)) {
             self.member.finish(sender, refused.into_inner().as_slice(), false);
@@ -80,14 +80,14 @@ impl Route {
     }
 
     /// Queues a request without messages, unless the queue is full.
-    pub(super) fn probe(&mut self, sender: &Arc<Inner>) {
+    pub(super) fn probe(&mut self, sender: &Arc<SenderState>) {
         let _ = self.queue(sender, Lane::Main).try_send(None);
     }
 
     /// Returns a lane's queue. Creates the queue and starts its task on first use.
-    fn queue(&mut self, sender: &Arc<Inner>, lane: Lane) -> &mpsc::Sender<Item> {
+    fn queue(&mut self, sender: &Arc<SenderState>, lane: Lane) -> &mpsc::Sender<Item> {
         self.queues.entry(lane).or_insert_with(|| {
-            let (queue, waiting) = mpsc::channel(QUEUE);
+            let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
             let sending = self.member.clone().send_queued(Arc::downgrade(sender), lane, waiting);
             Task::start_on(&sender.runtime, "raft-sender", sending).detach();
             queue
@@ -98,22 +98,30 @@ impl Route {
 impl Member {
     /// The task of one lane: sends the queued messages, one request at a time, and reports whether they were
     /// delivered.
-    async fn send_queued(self: Arc<Self>, sender: Weak<Inner>, lane: Lane, mut queue: mpsc::Receiver<Item>) {
+    async fn send_queued(
+        self: Arc<Self>,
+        sender: Weak<SenderState>,
+        lane: Lane,
+        mut queue: mpsc::Receiver<Item>,
+    ) {
         let node = node_of(self.raft_id).unwrap_or(-1);
         while let Some(first) = queue.recv().await {
             let Some(sender) = sender.upgrade() else { return };
-            let (mut messages, encoded) = gather(first, &mut queue);
-            self.backlog.lock().asked();
-            let answer = self.ask(&sender, lane, encoded).await.map(|answer| ErrorCode(answer.error_code));
-            match answer {
+            let (mut messages, encoded) = take_batch(first, &mut queue);
+            self.backlog.lock().record_request();
+            let response = self
+                .send_request(&sender, lane, encoded)
+                .await
+                .map(|response| ErrorCode(response.error_code));
+            match response {
                 Ok(_) | Err(PeerError::AuthenticationFailed(_)) => self.end_polls(&sender),
-                Err(_) => self.backlog.lock().failed(),
+                Err(_) => self.backlog.lock().record_failure(),
             }
-            let delivered = matches!(answer, Ok(ErrorCode::NONE));
-            match answer {
+            let delivered = matches!(response, Ok(ErrorCode::NONE));
+            match response {
                 Ok(ErrorCode::NONE) => _ = self.warnings.resolve(),
                 Ok(code) => {
-                    let why = explain(code);
+                    let why = explain_refusal(code);
                     warn_once!(
                         self.warnings,
                         "Controller {node} refused messages of the metadata quorum: {why}"
@@ -124,97 +132,97 @@ impl Member {
             }
             if !delivered {
                 // The messages that were queued in the meantime are stale, so drop them too.
-                messages.extend(waiting(&mut queue));
+                messages.extend(drain(&mut queue));
             } else if lane == Lane::Bypass {
-                self.backlog.lock().overtaken();
+                self.backlog.lock().record_bypass_response();
             }
             self.finish(&sender, &messages, delivered);
         }
     }
 
     /// Returns the encoded messages for the response to a poll of the process with this directory id.
-    pub(super) fn answer_poll(&self, sender: &Inner, directory: Uuid) -> Vec<Bytes> {
-        let answered = *self.directory.lock();
-        if answered.or_else(|| self.recorded_directory(sender)) != Some(directory) {
+    pub(super) fn answer_poll(&self, sender: &SenderState, directory: Uuid) -> Vec<Bytes> {
+        let responding_directory = *self.directory.lock();
+        if responding_directory.or_else(|| self.recorded_directory(sender)) != Some(directory) {
             return Vec::new();
         }
-        self.backlog.lock().polled();
-        let (messages, encoded) = gather(None, &mut self.polled.lock());
+        self.backlog.lock().record_poll();
+        let (messages, encoded) = take_batch(None, &mut self.poll_queue.lock());
         self.finish(sender, &messages, true);
         encoded
     }
 
     /// Returns the voter's directory id from the metadata log. A static quorum records none, so there only a
     /// response from the voter's address distinguishes the current process from one that it has replaced.
-    fn recorded_directory(&self, sender: &Inner) -> Option<Uuid> {
+    fn recorded_directory(&self, sender: &SenderState) -> Option<Uuid> {
         let quorum = Some(sender.quorum.get()?.quorum()).filter(|quorum| quorum.kraft_version > 0)?;
         Some(quorum.voters.iter().find(|voter| Some(voter.id) == node_of(self.raft_id))?.directory_id)
     }
 
     /// Drops the messages that are waiting for a poll, once the member has responded to an outgoing request.
-    fn end_polls(&self, sender: &Inner) {
-        self.backlog.lock().answered();
-        let dropped: Vec<Message> = waiting(&mut self.polled.lock()).collect();
+    fn end_polls(&self, sender: &SenderState) {
+        self.backlog.lock().record_response();
+        let dropped: Vec<Message> = drain(&mut self.poll_queue.lock()).collect();
         if dropped.iter().any(|message| payload(message).is_some()) {
             self.finish(sender, &dropped, false);
         }
     }
 
     /// Sends one request. Tells the quorum which process has answered, and passes polled messages on.
-    async fn ask(
+    async fn send_request(
         &self,
-        sender: &Inner,
+        sender: &SenderState,
         lane: Lane,
         messages: Vec<Bytes>,
     ) -> Result<OttlaRaftResponse, PeerError> {
         let peer = sender.peer(self.raft_id, lane).ok_or(PeerError::Disconnected)?;
         let mut request = sender.request(self.raft_id, messages);
-        let is_poll = sender.polls(self.raft_id);
+        let is_poll = sender.should_poll(self.raft_id);
         if is_poll {
             request.unknown_tagged_fields.insert(POLL_TAG, Bytes::new());
         }
-        let (_, mut answer) = peer.request::<OttlaRaftRequest>(0..=0, |_| request).await?;
-        if answer.error_code != 0 {
+        let (_, mut response) = peer.request::<OttlaRaftRequest>(0..=0, |_| request).await?;
+        if response.error_code != 0 {
             peer.suspect_wrong_node();
         }
         if let Some(quorum) = sender.quorum.get()
-            && !answer.directory_id.is_nil()
+            && !response.directory_id.is_nil()
         {
-            *self.directory.lock() = Some(answer.directory_id);
-            quorum.answered(self.raft_id, answer.directory_id);
+            *self.directory.lock() = Some(response.directory_id);
+            quorum.record_response(self.raft_id, response.directory_id);
         }
-        if is_poll && let Some(field) = answer.unknown_tagged_fields.remove(&POLL_TAG) {
+        if is_poll && let Some(field) = response.unknown_tagged_fields.remove(&POLL_TAG) {
             sender.deliver_polled(self.raft_id, field);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Records whether messages that are no longer in flight were delivered.
-    fn finish(&self, sender: &Inner, messages: &[Message], delivered: bool) {
+    fn finish(&self, sender: &SenderState, messages: &[Message], delivered: bool) {
         for payload in messages.iter().filter_map(payload) {
             self.backlog.lock().remove(payload, delivered);
         }
         let Some(quorum) = sender.quorum.get() else { return };
         if messages.iter().any(is_snapshot) {
-            quorum.snapshot_sent(self.raft_id, delivered);
+            quorum.report_snapshot(self.raft_id, delivered);
         }
         if !delivered {
-            quorum.unreachable(self.raft_id);
+            quorum.report_unreachable(self.raft_id);
         }
     }
 }
 
 /// Takes the messages from a queue, without waiting for further ones.
-fn waiting(queue: &mut mpsc::Receiver<Item>) -> impl Iterator<Item = Message> {
+fn drain(queue: &mut mpsc::Receiver<Item>) -> impl Iterator<Item = Message> {
     std::iter::from_fn(|| queue.try_recv().ok()).flatten()
 }
 
 /// Returns the messages for the next request, and their encodings.
-fn gather(first: Item, queue: &mut mpsc::Receiver<Item>) -> (Vec<Message>, Vec<Bytes>) {
+fn take_batch(first: Item, queue: &mut mpsc::Receiver<Item>) -> (Vec<Message>, Vec<Bytes>) {
     let mut messages = Vec::new();
     let mut encoded = Vec::new();
     let mut bytes = 0;
-    for message in first.into_iter().chain(waiting(queue)) {
+    for message in first.into_iter().chain(drain(queue)) {
         let encoding = encode_message(&message);
         bytes += encoding.len();
         encoded.push(encoding);

@@ -195,7 +195,7 @@ impl World {
                 && !self.dropped_links.contains(&(from, to))
                 && self.with(to, |core, ctx| core.step(message, ctx)).is_some();
             if snapshot {
-                self.with(from, |core, _| core.snapshot_sent(name, arrives));
+                self.with(from, |core, _| core.report_snapshot(name, arrives));
             }
             if self.by_address && arrives {
                 let seen = self.seen(from);

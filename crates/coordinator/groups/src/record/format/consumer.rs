@@ -184,24 +184,24 @@ fn decode_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> CurrentA
     }
 }
 
-fn encode_member(profile: &MemberMetadata<Consumer>) -> ConsumerGroupMemberMetadataValue {
+fn encode_member(metadata: &MemberMetadata<Consumer>) -> ConsumerGroupMemberMetadataValue {
     let protocol = |it: &Protocol| {
         ClassicProtocol::default().with_name(wire(&it.name)).with_metadata(it.metadata.clone())
     };
-    let classic = profile.details.classic.as_ref().map(|classic| {
+    let classic = metadata.details.classic.as_ref().map(|classic| {
         ClassicMemberMetadata::default()
             .with_session_timeout_ms(classic.session_timeout_ms)
             .with_supported_protocols(classic.protocols.iter().map(protocol).collect())
     });
     ConsumerGroupMemberMetadataValue::default()
-        .with_instance_id(profile.instance_id.as_deref().map(wire))
-        .with_rack_id(profile.rack_id.as_deref().map(wire))
-        .with_client_id(wire(&profile.client_id))
-        .with_client_host(wire(&profile.client_host))
-        .with_subscribed_topic_names(profile.details.topics.iter().map(|topic| wire(topic)).collect())
-        .with_subscribed_topic_regex(Some(wire(&profile.details.regex)))
-        .with_rebalance_timeout_ms(profile.rebalance_timeout_ms)
-        .with_server_assignor(profile.details.assignor.as_deref().map(wire))
+        .with_instance_id(metadata.instance_id.as_deref().map(wire))
+        .with_rack_id(metadata.rack_id.as_deref().map(wire))
+        .with_client_id(wire(&metadata.client_id))
+        .with_client_host(wire(&metadata.client_host))
+        .with_subscribed_topic_names(metadata.details.topics.iter().map(|topic| wire(topic)).collect())
+        .with_subscribed_topic_regex(Some(wire(&metadata.details.regex)))
+        .with_rebalance_timeout_ms(metadata.rebalance_timeout_ms)
+        .with_server_assignor(metadata.details.assignor.as_deref().map(wire))
         .with_classic_member_metadata(classic)
 }
 

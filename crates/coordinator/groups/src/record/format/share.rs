@@ -119,12 +119,12 @@ fn by_topic<'a>(tps: impl Iterator<Item = &'a TopicPartitionId>) -> BTreeMap<Uui
     topics
 }
 
-fn encode_member(profile: &MemberMetadata<Share>) -> ShareGroupMemberMetadataValue {
+fn encode_member(metadata: &MemberMetadata<Share>) -> ShareGroupMemberMetadataValue {
     ShareGroupMemberMetadataValue::default()
-        .with_rack_id(profile.rack_id.as_deref().map(wire))
-        .with_client_id(wire(&profile.client_id))
-        .with_client_host(wire(&profile.client_host))
-        .with_subscribed_topic_names(profile.details.iter().map(|topic| wire(topic)).collect())
+        .with_rack_id(metadata.rack_id.as_deref().map(wire))
+        .with_client_id(wire(&metadata.client_id))
+        .with_client_host(wire(&metadata.client_host))
+        .with_subscribed_topic_names(metadata.details.iter().map(|topic| wire(topic)).collect())
 }
 
 fn decode_member(value: &ShareGroupMemberMetadataValue) -> MemberMetadata<Share> {

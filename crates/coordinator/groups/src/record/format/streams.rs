@@ -134,8 +134,8 @@ fn decode_epoch(value: &StreamsGroupMetadataValue) -> GroupEpoch<Streams> {
     GroupEpoch { epoch: value.epoch, topics_hash: value.metadata_hash, metadata }
 }
 
-fn encode_member(profile: &MemberMetadata<Streams>) -> StreamsGroupMemberMetadataValue {
-    let process = &profile.details;
+fn encode_member(metadata: &MemberMetadata<Streams>) -> StreamsGroupMemberMetadataValue {
+    let process = &metadata.details;
     let endpoint = process
         .endpoint
         .as_ref()
@@ -144,11 +144,11 @@ fn encode_member(profile: &MemberMetadata<Streams>) -> StreamsGroupMemberMetadat
     let tags =
         tags.map(|(key, value)| member::KeyValue::default().with_key(wire(key)).with_value(wire(value)));
     StreamsGroupMemberMetadataValue::default()
-        .with_instance_id(profile.instance_id.as_deref().map(wire))
-        .with_rack_id(profile.rack_id.as_deref().map(wire))
-        .with_client_id(wire(&profile.client_id))
-        .with_client_host(wire(&profile.client_host))
-        .with_rebalance_timeout_ms(profile.rebalance_timeout_ms)
+        .with_instance_id(metadata.instance_id.as_deref().map(wire))
+        .with_rack_id(metadata.rack_id.as_deref().map(wire))
+        .with_client_id(wire(&metadata.client_id))
+        .with_client_host(wire(&metadata.client_host))
+        .with_rebalance_timeout_ms(metadata.rebalance_timeout_ms)
         .with_topology_epoch(process.topology_epoch)
         .with_process_id(wire(&process.process_id))
         .with_user_endpoint(endpoint)

@@ -43,9 +43,11 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
     // The number of tasks that each member has above its quota. The steps below choose which ones move.
     let mut surplus = vec![0_usize; loads.all().len()];
     for task in tasks.iter_mut() {
-        if let Some(hint) = task.hints.first().filter(|hint| hint.source == HolderKind::LastActive) {
-            task.copies.push(hint.member);
-            surplus[hint.member] += usize::from(!quota.take(loads, hint.member));
+        if let Some(holder) =
+            task.previous_holders.first().filter(|holder| holder.source == HolderKind::LastActive)
+        {
+            task.copies.push(holder.member);
+            surplus[holder.member] += usize::from(!quota.take(loads, holder.member));
         }
     }
     // Tasks without an owner are placed first. The others follow by descending partition, so that an owner
@@ -80,8 +82,8 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
 /// Finds a member that is below its quota and whose process has the task's state, adds the task to its load,
 /// and returns it.
 fn assign_to_process_with_state(task: &Placement<'_>, quota: &mut Quota, loads: &mut Loads) -> Option<usize> {
-    task.hints.iter().find_map(|hint| {
-        let members = [hint.member, loads.least_loaded_in_process_of(hint.member)];
+    task.previous_holders.iter().find_map(|holder| {
+        let members = [holder.member, loads.least_loaded_in_process_of(holder.member)];
         members.into_iter().find(|&member| quota.take(loads, member))
     })
 }

@@ -67,7 +67,7 @@ impl Loads {
         let mut zones = BTreeMap::new();
         let mut known_values: Vec<BTreeMap<Option<&Arc<str>>, usize>> = vec![BTreeMap::new(); tags.len()];
         for (member, view) in members.iter().enumerate() {
-            let details = &view.profile.details;
+            let details = &view.metadata.details;
             let process = number(&mut processes, &details.process_id);
             if process == loads.processes.len() {
                 let values = tags.iter().zip(&mut known_values);

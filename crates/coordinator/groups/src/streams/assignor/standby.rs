@@ -26,7 +26,7 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads, replicas: us
     let held = vec![Vec::new(); loads.all().len()];
     let mut standbys = Standbys { tasks, loads, held };
     for source in [HolderKind::LastStandby, HolderKind::LastActive, HolderKind::State] {
-        standbys.follow_hints(source, copies);
+        standbys.place_on_previous_holders(source, copies);
     }
     standbys.fill(copies);
     for _ in 0..MAX_ROUNDS {
@@ -44,16 +44,16 @@ impl Standbys<'_, '_> {
     }
 
     /// Gives copies to the previous holders of the kind `source`, until each task has `copies` copies.
-    fn follow_hints(&mut self, source: HolderKind, copies: usize) {
+    fn place_on_previous_holders(&mut self, source: HolderKind, copies: usize) {
         for task in 0..self.tasks.len() {
-            for at in 0..self.tasks[task].hints.len() {
-                let hint = self.tasks[task].hints[at];
+            for at in 0..self.tasks[task].previous_holders.len() {
+                let holder = self.tasks[task].previous_holders[at];
                 let placed = &self.tasks[task].copies;
-                if hint.source == source
+                if holder.source == source
                     && placed.len() < copies
-                    && self.loads.process_has_no_copy(hint.member, placed)
+                    && self.loads.process_has_no_copy(holder.member, placed)
                 {
-                    self.add(task, hint.member);
+                    self.add(task, holder.member);
                 }
             }
         }

@@ -50,8 +50,13 @@ fn member(number: usize, process: usize) -> MemberView<Streams> {
     let tag = |key: &str, value: usize| -> (Arc<str>, Arc<str>) { (key.into(), value.to_string().into()) };
     let tags = Arc::new(BTreeMap::from([tag("zone", process % 3), tag("site", process % 2)]));
     let details = Process { process_id: process.to_string().into(), tags, ..Process::default() };
-    let profile = Arc::new(MemberMetadata::<Streams> { details, ..MemberMetadata::default() });
-    MemberView { id: format!("{number:04}").into(), profile, current: Arc::default(), target: Arc::default() }
+    let metadata = Arc::new(MemberMetadata::<Streams> { details, ..MemberMetadata::default() });
+    MemberView {
+        id: format!("{number:04}").into(),
+        metadata,
+        current: Arc::default(),
+        target: Arc::default(),
+    }
 }
 
 impl Group {
@@ -86,12 +91,12 @@ impl Group {
     }
 
     fn process(&self, member: usize) -> &str {
-        &self.members[member].profile.details.process_id
+        &self.members[member].metadata.details.process_id
     }
 
     /// Returns the number of distinct values that these members have for a tag.
     fn spread(&self, members: &[usize], tag: &str) -> usize {
-        let values = members.iter().map(|&member| self.members[member].profile.details.tags.get(tag));
+        let values = members.iter().map(|&member| self.members[member].metadata.details.tags.get(tag));
         values.collect::<BTreeSet<_>>().len()
     }
 

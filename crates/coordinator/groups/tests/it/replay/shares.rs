@@ -129,7 +129,7 @@ impl Shares {
             Step::Beats => {
                 let members = describe(&mut self.world.groups).into_iter().flat_map(|it| it.members);
                 members
-                    .map(|it| heartbeat(it.id, it.current.epoch, BTreeSet::clone(&it.profile.details)))
+                    .map(|it| heartbeat(it.id, it.current.epoch, BTreeSet::clone(&it.metadata.details)))
                     .collect()
             }
             Step::Alter(topic) => {
@@ -206,7 +206,7 @@ proptest! {
         shares.settle(&Step::Beats);
         let members = describe(&mut shares.world.groups).map(|it| it.members).unwrap_or_default();
         let image = shares.world.cluster.image.clone();
-        let is_read = |name: &str| members.iter().any(|it| it.profile.details.contains(name));
+        let is_read = |name: &str| members.iter().any(|it| it.metadata.details.contains(name));
         let read = image.topics.iter().filter(|topic| is_read(&topic.name));
         prop_assert_eq!(shares.assigned().len(), read.map(|topic| topic.partitions.len()).sum::<usize>());
         // The members time out. Then the group can be deleted, and every key gets its tombstone.

@@ -372,7 +372,7 @@ impl ScriptRunner {
             && !decision.records.is_empty()
         {
             self.refuse = None;
-            decision = self.with_ctx(|groups, ctx| groups.refused(ctx, decision, error));
+            decision = self.with_ctx(|groups, ctx| groups.on_append_refused(ctx, decision, error));
         }
         for (_, answer) in &decision.responses {
             if let GroupResponse::Join(join) = answer

@@ -157,10 +157,10 @@ fn command(name: &str, args: &mut ArgumentConsumer<'_>) -> Result<Command> {
             expected: args.take_key("producer").map(id_and_epoch).transpose()?,
         }),
         "add" => {
-            let waits = number(args, "wait", true)?;
+            let should_wait = number(args, "wait", true)?;
             let producer = producer(args)?;
             let partitions = partitions(args)?;
-            Command::AddPartitions(AddPartitions { producer, partitions, client_version, waits })
+            Command::AddPartitions(AddPartitions { producer, partitions, client_version, should_wait })
         }
         "verify" => {
             let producer = producer(args)?;
@@ -236,7 +236,8 @@ impl ScriptRunner {
             && !decision.records.is_empty()
         {
             self.refuse = None;
-            decision = self.with_ctx(|transactions, ctx| transactions.refused(ctx, decision, error));
+            decision =
+                self.with_ctx(|transactions, ctx| transactions.on_append_refused(ctx, decision, error));
         }
         self.core().accept(&decision.records);
         let mut out: String = decision.records.iter().map(show::record).collect();

@@ -56,7 +56,7 @@ impl BrokerHandle {
             return;
         }
         let answers = self.ask_brokers(&Action::LowerOffsets(ended.ends.clone())).await;
-        if ended.lowered(&answers).is_ok() {
+        if ended.on_offsets_lowered(&answers).is_ok() {
             self.ask_controller(alteration(MirrorChange::Finish(ended.ready))).await;
         }
     }

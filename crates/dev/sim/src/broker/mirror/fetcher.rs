@@ -98,7 +98,7 @@ impl BrokerHandle {
     }
 
     async fn align(&self, job: Job) -> Result<Cursor, MirrorProblem> {
-        let local = self.with(move |broker, _| broker.replicas[&job.tp].partition.copied_log()).await;
+        let local = self.with(move |broker, _| broker.replicas[&job.tp].partition.mirrored_log()).await;
         let mut epoch = local.last_epoch().min(job.source_epoch);
         let epoch_end = loop {
             let request = MirrorRequest::EpochEnd { tp: job.source, current: job.source_epoch, epoch };

@@ -44,7 +44,7 @@ impl Queue {
     pub(super) fn written(&mut self, env: &mut Env<'_>, result: Result<(), ErrorCode>) -> bool {
         let result = if env.has_bug(InjectedBug::IgnoreFailedWrite) { Ok(()) } else { result };
         let Some(core) = &mut self.core else { return false };
-        core.written(result.is_ok());
+        core.on_write_finished(result.is_ok());
         let start = core.stored_start();
         self.note(env, ShareEvent::Stored { start });
         for request in std::mem::take(&mut self.writing) {

@@ -26,7 +26,7 @@ fn finish(env: &Env<'_>, segment: &RemoteSegment) -> [RemoteRequest; 2] {
 /// marker, or delete the objects once the grace period is over.
 pub(super) fn started_deletions(env: &Env<'_>, segments: &PartitionSegments) -> Vec<RemoteRequest> {
     let mut markers = DeletionMarkers::default();
-    env.remote.markers.iter().for_each(|(id, at)| markers.note(*id, *at));
+    env.remote.markers.iter().for_each(|(id, at)| markers.record(*id, *at));
     let mut requests = Vec::new();
     for segment in segments.deleting() {
         if markers.allows_deletion(segment.id, grace(env)) {

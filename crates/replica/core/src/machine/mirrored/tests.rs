@@ -31,7 +31,7 @@ fn lead_with(
         ineligible: Vec::new(),
         recovering,
         brokers: Brokers::default(),
-        rules: PartitionSettings {
+        settings: PartitionSettings {
             mirror: Some(state),
             cutover: (state == MirrorState::Stopped).then_some(CUTOVER),
             ..PartitionSettings::default()
@@ -102,7 +102,7 @@ fn copies_only_in_a_new_epoch_when_it_has_truncated() {
         [true, false, false]
     );
     partition.on(TIME, Event::Truncated { end: 4, producers: Box::default() }, &mut Effects::default());
-    assert!(!partition.accepts_mirrored(100, 4) && partition.copied_log().needs_epoch);
+    assert!(!partition.accepts_mirrored(100, 4) && partition.mirrored_log().needs_epoch);
     lead(&mut partition, 200, MirrorState::Mirroring);
     assert!(partition.accepts_mirrored(200, 4));
 }
@@ -134,7 +134,7 @@ fn with_producers() -> Partition {
         [((1, 0), false), ((2, 5), false), ((3, 0), true), ((50, 0), false), ((51, 2), true)]
     {
         let copied = BatchInfo { transactional, ..batch(&partition, producer) };
-        partition.appended_mirrored((TIME, TIME), &copied, 3, None, &mut Effects::default());
+        partition.on_mirrored_append((TIME, TIME), &copied, 3, None, &mut Effects::default());
     }
     partition
 }
@@ -145,7 +145,7 @@ fn mark(partition: &mut Partition, most: usize) -> Vec<(ProducerId, ProducerEpoc
         let producer =
             partition.next_cutover_markers(CUTOVER.old_producer_id_limit, 1).expect("it stops").pop()?;
         let marker = BatchInfo { control: true, ..batch(partition, producer) };
-        partition.appended_mirrored(
+        partition.on_mirrored_append(
             (TIME, TIME),
             &marker,
             partition.leader_epoch(),
@@ -210,7 +210,7 @@ fn writes_the_rest_when_the_leader_knows_no_old_id() {
     let mut partition = log(&[(3, 0)]);
     lead(&mut partition, 100, MirrorState::Mirroring);
     let open = BatchInfo { transactional: true, ..batch(&partition, (51, 2)) };
-    partition.appended_mirrored((TIME, TIME), &open, 3, None, &mut Effects::default());
+    partition.on_mirrored_append((TIME, TIME), &open, 3, None, &mut Effects::default());
     check_rest_is_written(partition, with_loss);
 }
 
@@ -230,7 +230,7 @@ fn writes_no_marker_when_an_own_transaction_has_ended() {
     lead(&mut partition, 200, MirrorState::Stopping);
     mark(&mut partition, usize::MAX);
     let marker = BatchInfo { control: true, ..batch(&partition, (1, 1)) };
-    partition.appended((TIME, TIME), &marker, Origin::Replication, Some(ABORT), &mut Effects::default());
+    partition.on_appended((TIME, TIME), &marker, Origin::Replication, Some(ABORT), &mut Effects::default());
     lead(&mut partition, 201, MirrorState::Stopped);
     assert_eq!(partition.unmarked_cutover(), None);
 }
@@ -241,7 +241,7 @@ fn spares_own_producers_when_a_gap_has_the_markers() {
     let effects = &mut Effects::default();
     partition.on(TIME, Event::Follow { leader: 2, leader_epoch: 200 }, effects);
     let own = BatchInfo { transactional: true, ..batch(&partition, (4, 0)) };
-    partition.replicated(TIME, &own, 200, None, effects);
+    partition.on_replicated(TIME, &own, 200, None, effects);
     lead(&mut partition, 201, MirrorState::Stopped);
     assert_eq!(mark(&mut partition, usize::MAX), [(1, 1), (1, 0), (2, 0), (3, 0), (3, 1), (3, 0), (51, 2)]);
     lead(&mut partition, 202, MirrorState::Stopped);
@@ -274,10 +274,10 @@ fn resets_a_producer_when_only_a_follower_knows_it() {
     let mut follower = log(&[(3, 0)]);
     let effects = &mut Effects::default();
     follower.on(TIME, Event::Follow { leader: 2, leader_epoch: 200 }, effects);
-    follower.replicated(TIME, &batch(&follower, (1, 0)), 3, None, effects);
+    follower.on_replicated(TIME, &batch(&follower, (1, 0)), 3, None, effects);
     for producer in leader.next_cutover_markers(50, 9).expect("it stops") {
         let marker = BatchInfo { control: true, ..batch(&follower, producer) };
-        follower.replicated(TIME, &marker, 200, Some(ABORT), effects);
+        follower.on_replicated(TIME, &marker, 200, Some(ABORT), effects);
     }
     lead(&mut follower, 201, MirrorState::Stopped);
     let admitted = follower.admit(&batch(&follower, (1, 0)), Origin::Client, true);
@@ -290,15 +290,15 @@ fn takes_only_missing_markers_when_it_becomes_a_copy() {
     let marker = |it: &Partition| BatchInfo { control: true, ..batch(it, (1, 0)) };
     let mut partition = log(&[(3, 0)]);
     lead(&mut partition, 100, MirrorState::Starting);
-    assert!(partition.copied_log().is_sealed);
+    assert!(partition.mirrored_log().is_sealed);
     assert_eq!(partition.admit(&marker(&partition), origin, true), Err(AppendRefusal::MirrorStarting));
 
     let data = BatchInfo { transactional: true, ..batch(&partition, (1, 0)) };
-    partition.appended((TIME, TIME), &data, Origin::Client, None, &mut Effects::default());
+    partition.on_appended((TIME, TIME), &data, Origin::Client, None, &mut Effects::default());
     assert_eq!(partition.admit(&data, Origin::Client, true), Err(AppendRefusal::Mirrored));
     assert!(partition.admit(&marker(&partition), origin, true).is_ok());
-    partition.appended((TIME, TIME), &marker(&partition), origin, Some(ABORT), &mut Effects::default());
-    assert!(!partition.copied_log().is_sealed, "the follower lacks the marker");
+    partition.on_appended((TIME, TIME), &marker(&partition), origin, Some(ABORT), &mut Effects::default());
+    assert!(!partition.mirrored_log().is_sealed, "the follower lacks the marker");
 }
 
 #[test]

@@ -39,20 +39,24 @@ type SourceConnection = (Arc<dyn LeaderConnection>, Handle);
 
 /// Connections for one attempt of a repair.
 pub(crate) struct RepairSources<'a> {
-    parts: &'a Components,
+    components: &'a Components,
     replica: &'a Replica,
     /// Returns true once the broker shuts down.
     is_stopped: &'a dyn Fn() -> bool,
     /// `None` for a broker that did not answer.
-    links: HashMap<NodeId, Option<SourceConnection>>,
+    connections: HashMap<NodeId, Option<SourceConnection>>,
     /// `None` if the partition is not tiered, or if remote storage did not respond.
     bucket: Option<Arc<dyn RemoteLogs>>,
 }
 
 impl<'a> RepairSources<'a> {
-    pub(crate) fn new(parts: &'a Components, replica: &'a Replica, is_stopped: &'a dyn Fn() -> bool) -> Self {
+    pub(crate) fn new(
+        components: &'a Components,
+        replica: &'a Replica,
+        is_stopped: &'a dyn Fn() -> bool,
+    ) -> Self {
         let bucket = replica.tiering().and_then(|_| replica.remote());
-        Self { parts, replica, is_stopped, links: HashMap::new(), bucket }
+        Self { components, replica, is_stopped, connections: HashMap::new(), bucket }
     }
 
     /// Returns about `bytes` of batches from `offset` on, of which the first has a valid checksum. The result
@@ -64,23 +68,25 @@ impl<'a> RepairSources<'a> {
 
     /// Asks the other replicas in turn, and returns the first usable copy.
     fn copy_from_replica(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
-        let image = self.parts.registry.image();
+        let image = self.components.registry.image();
         let id = self.replica.id();
         let others =
-            sources(self.parts.registry.node, image.partition_by_id(id.topic, id.partition)?, &image);
+            sources(self.components.registry.node, image.partition_by_id(id.topic, id.partition)?, &image);
         let epochs = self.replica.lineage().epochs;
         let mut is_compacted_away = false;
         let copy = others.into_iter().find_map(|node| {
-            let answer = self.fetch(node, offset, bytes).filter(|it| it.error_code == 0)?;
-            if answer.records.as_ref().is_none_or(Bytes::is_empty) {
-                is_compacted_away |= self.check(answer, offset).is_ok_and(|it| it.has_compacted_away(offset));
+            let partition_data = self.fetch(node, offset, bytes).filter(|it| it.error_code == 0)?;
+            if partition_data.records.as_ref().is_none_or(Bytes::is_empty) {
+                is_compacted_away |=
+                    self.check(partition_data, offset).is_ok_and(|it| it.has_compacted_away(offset));
                 return None;
             }
-            let records = answer.records?;
+            let records = partition_data.records?;
             let first = batches_lenient(records.clone()).next()?.ok()?;
             first.verify_crc().ok()?;
             let epoch = first.header.partition_leader_epoch;
-            is_candidate(&epochs, first.header.last_offset(), epoch, answer.high_watermark).then_some(records)
+            is_candidate(&epochs, first.header.last_offset(), epoch, partition_data.high_watermark)
+                .then_some(records)
         });
         copy.or_else(|| is_compacted_away.then(Bytes::new))
     }
@@ -95,8 +101,8 @@ impl<'a> RepairSources<'a> {
         let max_bytes = bytes.min(MAX_BYTES);
         let read =
             RemoteRead { offsets: offset..end, max_bytes, at_least_one_batch: true, wants_aborted: false };
-        let looks = 0..TIMEOUT.as_millis() / DOWNLOAD_PAUSE.as_millis();
-        for _ in looks.take_while(|_| !(self.is_stopped)()) {
+        let polls = 0..TIMEOUT.as_millis() / DOWNLOAD_PAUSE.as_millis();
+        for _ in polls.take_while(|_| !(self.is_stopped)()) {
             if let Poll::Ready(records) = bucket.read(self.replica, &log, &read) {
                 return records.ok()?.parts.into_iter().next();
             }
@@ -108,11 +114,11 @@ impl<'a> RepairSources<'a> {
 
     /// True if a broker serves all its committed records without corruption.
     pub(super) fn is_healthy(&mut self, node: NodeId) -> bool {
-        let mut read = SourceVerification::default();
+        let mut verification = SourceVerification::default();
         while !(self.is_stopped)() {
             let view = self.replica.view();
-            let from = read.offset(view.log_start..view.local_start, view.high_watermark);
-            if let Some(is_healthy) = read.answered(self.verify(node, from)) {
+            let from = verification.offset(view.log_start..view.local_start, view.high_watermark);
+            if let Some(is_healthy) = verification.on_response(self.verify(node, from)) {
                 return is_healthy;
             }
         }
@@ -122,23 +128,24 @@ impl<'a> RepairSources<'a> {
     /// True if a broker answers, and the disk of its replica has neither failed nor hangs.
     pub(crate) fn has_working_disk(&mut self, node: NodeId) -> bool {
         // No log has this offset, so the broker reads nothing.
-        let answer = self.fetch(node, Offset::MAX, 0);
-        answer.is_some_and(|answer| answer.error_code != ErrorCode::KAFKA_STORAGE_ERROR.0)
+        let partition_data = self.fetch(node, Offset::MAX, 0);
+        partition_data
+            .is_some_and(|partition_data| partition_data.error_code != ErrorCode::KAFKA_STORAGE_ERROR.0)
     }
 
     /// Fetches batches from a broker, and checks them.
     fn verify(&mut self, node: NodeId, from: Offset) -> Result<SourceResponse, ErrorCode> {
-        let answer = self.fetch(node, from, MAX_BYTES).ok_or(ErrorCode::NETWORK_EXCEPTION)?;
-        self.check(answer, from)
+        let partition_data = self.fetch(node, from, MAX_BYTES).ok_or(ErrorCode::NETWORK_EXCEPTION)?;
+        self.check(partition_data, from)
     }
 
     /// Checks the response to a Fetch that began at `from`.
-    fn check(&self, answer: PartitionData, from: Offset) -> Result<SourceResponse, ErrorCode> {
-        if answer.error_code != 0 {
-            return Err(ErrorCode(answer.error_code));
+    fn check(&self, partition_data: PartitionData, from: Offset) -> Result<SourceResponse, ErrorCode> {
+        if partition_data.error_code != 0 {
+            return Err(ErrorCode(partition_data.error_code));
         }
-        let records = answer.records.unwrap_or_default();
-        if records.is_empty() && from < answer.high_watermark && self.replica.tiering().is_some() {
+        let records = partition_data.records.unwrap_or_default();
+        if records.is_empty() && from < partition_data.high_watermark && self.replica.tiering().is_some() {
             // The broker still waits for remote storage.
             return Err(ErrorCode::REQUEST_TIMED_OUT);
         }
@@ -147,12 +154,13 @@ impl<'a> RepairSources<'a> {
             let valid = batch.and_then(|batch| batch.verify_crc().map(|()| batch.header.last_offset()));
             last = Some(valid.ok().filter(|last| *last >= from).ok_or(ErrorCode::CORRUPT_MESSAGE)?);
         }
-        let field = answer.unknown_tagged_fields.get(&REPAIR_TAG).and_then(|it| it.split_first_chunk());
+        let field =
+            partition_data.unknown_tagged_fields.get(&REPAIR_TAG).and_then(|it| it.split_first_chunk());
         let local_start = field.map(|(start, _)| i64::from_be_bytes(*start));
         Ok(SourceResponse {
-            log_start: answer.log_start_offset,
+            log_start: partition_data.log_start_offset,
             local_start,
-            high_watermark: answer.high_watermark,
+            high_watermark: partition_data.high_watermark,
             is_stale: field.is_some_and(|(_, rest)| rest.first() == Some(&1)),
             last,
         })
@@ -170,12 +178,12 @@ impl<'a> RepairSources<'a> {
         let mut request = FetchRequest::default().with_max_bytes(max_bytes).with_topics(vec![topic]);
         request.unknown_tagged_fields.insert(REPAIR_TAG, Bytes::new());
 
-        let slot = self.links.entry(node).or_insert_with(|| self.parts.replication.link_to(node));
-        let (link, runtime) = slot.clone()?;
+        let slot = self.connections.entry(node).or_insert_with(|| self.components.fetchers.link_to(node));
+        let (connection, runtime) = slot.clone()?;
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
-        spawn_job_on(&runtime, async move { drop(sender.send(link.fetch(request).await)) });
+        spawn_job_on(&runtime, async move { drop(sender.send(connection.fetch(request).await)) });
         let Ok(Ok(response)) = receiver.recv_timeout(TIMEOUT) else {
-            slot.take().inspect(|(link, _)| link.close());
+            slot.take().inspect(|(connection, _)| connection.close());
             return None;
         };
         response.responses.into_iter().next()?.partitions.into_iter().next()
@@ -184,6 +192,6 @@ impl<'a> RepairSources<'a> {
 
 impl Drop for RepairSources<'_> {
     fn drop(&mut self) {
-        self.links.values().flatten().for_each(|(link, _)| link.close());
+        self.connections.values().flatten().for_each(|(connection, _)| connection.close());
     }
 }

@@ -15,7 +15,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// The scrubs in one log dir. They take turns, so a large log does not delay a small one.
 pub(super) struct AwaitedScrubs {
-    parts: Components,
+    components: Components,
     dir: Arc<Dir>,
     scrubs: BTreeMap<TopicPartitionId, Scrub>,
     buffer: Vec<u8>,
@@ -34,8 +34,8 @@ struct Scrub {
 }
 
 impl AwaitedScrubs {
-    pub(super) fn new(parts: Components, dir: Arc<Dir>) -> Self {
-        Self { parts, dir, scrubs: BTreeMap::new(), buffer: Vec::new() }
+    pub(super) fn new(components: Components, dir: Arc<Dir>) -> Self {
+        Self { components, dir, scrubs: BTreeMap::new(), buffer: Vec::new() }
     }
 
     /// Takes one step. Returns the time until the next one; `None` if no reassignment waits.
@@ -47,14 +47,14 @@ impl AwaitedScrubs {
             self.buffer = Vec::new();
             return None;
         };
-        let now = self.parts.registry.clock.monotonic();
+        let now = self.components.registry.clock.monotonic();
         if now < due {
             return Some(due - now);
         }
         let mut scrub = self.scrubs.remove(&id)?;
         let dir = Arc::clone(&self.dir);
         let transfer = dir.storage.background().begin();
-        if let Some(pause) = self.parts.registry.by_id(id).and_then(|it| self.step(&it, &mut scrub)) {
+        if let Some(pause) = self.components.registry.by_id(id).and_then(|it| self.step(&it, &mut scrub)) {
             self.scrubs.insert(id, Scrub { due: now + pause, ..scrub });
         }
         Some(dir.storage.background().pause_after(transfer.end()))
@@ -62,44 +62,47 @@ impl AwaitedScrubs {
 
     /// Verifies the next bytes. Returns the pause before the next step; `None` if this scrub is over.
     fn step(&mut self, replica: &Replica, scrub: &mut Scrub) -> Option<Duration> {
-        let place = Arc::clone(&replica.location());
-        if place.dir.number != self.dir.number {
-            place.dir.request_scrub(replica.id());
+        let location = Arc::clone(&replica.location());
+        if location.dir.number != self.dir.number {
+            location.dir.request_scrub(replica.id());
             return None;
         }
         if replica.is_offline() || self.dir.activity.state() != DiskState::Healthy {
             return (!self.dir.is_offline()).then_some(PAUSE);
         }
-        let Some(leader_epoch) = replica.with(|owned| owned.partition.awaited_scrub()) else {
+        let Some(leader_epoch) = replica.with(|state| state.partition.awaited_scrub()) else {
             // Keep the progress while a replica of the reassignment is out of sync, because otherwise the
             // scrub of a large log might never finish.
-            let image = self.parts.registry.image();
+            let image = self.components.registry.image();
             let assigned = image.partition_by_id(replica.topic_id, replica.name.partition)?;
-            let goes_on =
+            let is_still_needed =
                 !assigned.removing_replicas.is_empty() && scrub.leader_epoch == Some(assigned.leader_epoch);
-            return goes_on.then_some(PAUSE);
+            return is_still_needed.then_some(PAUSE);
         };
         if scrub.leader_epoch != Some(leader_epoch) {
             tracing::info!(
                 "{}: verifying the log before a reassignment removes other replicas",
                 replica.name
             );
-            *scrub =
-                Scrub { leader_epoch: Some(leader_epoch), end: place.reader.log_end(), ..Scrub::default() };
+            *scrub = Scrub {
+                leader_epoch: Some(leader_epoch),
+                end: location.reader.log_end(),
+                ..Scrub::default()
+            };
         }
         if scrub.next < scrub.end {
-            match place.reader.scrub(scrub.next, &mut self.buffer) {
+            match location.reader.scrub(scrub.next, &mut self.buffer) {
                 Ok(scrubbed) => {
-                    self.dir.counts.scrubbed.add(scrubbed.map_or(0, |it| it.bytes));
+                    self.dir.scrub_metrics.scrubbed.add(scrubbed.map_or(0, |it| it.bytes));
                     scrub.next = scrubbed.map_or(scrub.end, |it| it.next);
                     replica.report_corruption();
                     return Some(Duration::ZERO);
                 }
                 Err(error) => replica.handle_storage_error(&error),
             }
-        } else if place.reader.corruption().is_empty() {
+        } else if location.reader.corruption().is_empty() {
             if replica.on(Event::Scrubbed { leader_epoch }) {
-                self.parts.in_sync.propose(replica.id());
+                self.components.alter_partition.propose(replica.id());
             }
             return None;
         }

@@ -58,7 +58,7 @@ pub(super) struct CleanerRun<'a> {
     pub(super) replica: &'a Replica,
     pub(super) log: &'a LogToClean,
     pub(super) registry: &'a ReplicaRegistry,
-    pub(super) pace: &'a CleanerThrottle,
+    pub(super) throttle: &'a CleanerThrottle,
     pub(super) alarm: &'a Alarm,
     /// Monotonic time until which the cleaning yields to client traffic.
     pub(super) yields_until: Duration,
@@ -67,8 +67,8 @@ pub(super) struct CleanerRun<'a> {
     /// The error of the last segment that was skipped, because its copy did not fit on the disk.
     pub(super) skipped: Cell<Option<StorageError>>,
     /// Total size in bytes of the offset maps of all threads.
-    pub(super) maps: &'a Gauge,
-    /// This cleaning's share of `maps`.
+    pub(super) total_map_bytes: &'a Gauge,
+    /// This cleaning's share of `total_map_bytes`.
     pub(super) map_bytes: Cell<i64>,
 }
 
@@ -85,16 +85,17 @@ impl CleanerRun<'_> {
     }
 
     fn try_clean(&self) -> Result<CleanedSizes, AbortReason> {
-        let LogToClean { place, segments, dirtiness: DirtyRange { first_dirty, end, .. }, .. } = self.log;
+        let LogToClean { location, segments, dirty_range: DirtyRange { first_dirty, end, .. }, .. } =
+            self.log;
         // A cleaning deletes records that newer ones supersede, so the newer ones must be durable first. The
         // same holds for the markers of their transactions, which can be anywhere after `end`.
-        place.reader.sync_up_to(place.reader.log_end())?;
+        location.reader.sync_up_to(location.reader.log_end())?;
         let mut buffer = Vec::new();
-        let mut cleaning = Cleaning::new(self.new_map(), *first_dirty, self.inputs()?);
-        if !self.may_forget_deletions() {
+        let mut cleaning = Cleaning::new(self.new_map(), *first_dirty, self.cleaning_params()?);
+        if !self.may_remove_tombstones() {
             cleaning.keep_deletions();
         }
-        self.index(segments, &mut cleaning, &mut buffer)?;
+        self.build_offset_map(segments, &mut cleaning, &mut buffer)?;
         let to = cleaning.end();
         let inputs: Vec<SegmentSummary> = segments.iter().map(summary_of).collect();
         let settings = self.replica.settings.load_full();
@@ -129,15 +130,15 @@ impl CleanerRun<'_> {
         Ok(CleanedSizes { before, after })
     }
 
-    /// Updates this cleaning's share of the gauge `maps` to `bytes`.
+    /// Updates this cleaning's share of the gauge `total_map_bytes` to `bytes`.
     fn count_map(&self, bytes: usize) {
         let bytes = bytes as i64;
-        self.maps.add(bytes - self.map_bytes.replace(bytes));
+        self.total_map_bytes.add(bytes - self.map_bytes.replace(bytes));
     }
 
     /// Creates an offset map with this thread's share of `log.cleaner.dedupe.buffer.size`.
     fn new_map(&self) -> OffsetMap {
-        let DirtyRange { first_dirty, end, .. } = self.log.dirtiness;
+        let DirtyRange { first_dirty, end, .. } = self.log.dirty_range;
         let config = self.registry.config();
         let bytes = config.cleaner.dedupe_buffer_size / i64::from(config.cleaner.threads.max(1));
         let bytes = usize::try_from(bytes).unwrap_or(0);
@@ -145,26 +146,26 @@ impl CleanerRun<'_> {
         OffsetMap::new(RandomState::new(), first_dirty, records, bytes, config.cleaner.io_buffer_load_factor)
     }
 
-    fn may_forget_deletions(&self) -> bool {
+    fn may_remove_tombstones(&self) -> bool {
         let image = self.registry.image();
         let id = self.replica.id();
         let partition = image.partition_by_id(id.topic, id.partition);
         partition.is_some_and(|partition| partition.may_remove_tombstones())
     }
 
-    fn inputs(&self) -> Result<CleaningParams, AbortReason> {
-        let aborted = self.replica.aborted(0..self.log.dirtiness.end).ok_or(AbortReason::Stopped)?;
+    fn cleaning_params(&self) -> Result<CleaningParams, AbortReason> {
+        let aborted = self.replica.aborted(0..self.log.dirty_range.end).ok_or(AbortReason::Stopped)?;
         let now = self.registry.clock.earliest();
         // `now` is a lower bound for the time. A new delete horizon is stored as a timestamp, so it must
         // count from the wall clock instead.
         let lag_ms = self.registry.clock.wall().since(now).max(0);
         let delete_retention_ms = self.replica.settings.load().delete_retention_ms.saturating_add(lag_ms);
-        Ok(self.replica.with(|owned| {
-            let producers = owned.partition.producers();
+        Ok(self.replica.with(|state| {
+            let producers = state.partition.producers();
             CleaningParams {
                 now,
                 delete_retention_ms,
-                high_watermark: owned.partition.high_watermark(),
+                high_watermark: state.partition.high_watermark(),
                 last_records: producers.last_records(),
                 aborted,
                 // This limit must never be raised. A batch above it is not read, and its keys are never
@@ -177,8 +178,8 @@ impl CleanerRun<'_> {
     }
 
     /// Returns the error for the batch at byte `at`, whose records cannot be read.
-    fn unreadable(&self, piece: BatchChunk<'_>, at: usize, error: &BatchError) -> StorageError {
-        let BatchError::TooLarge { limit } = error else { return piece.corruption_at(at) };
+    fn unreadable(&self, chunk: BatchChunk<'_>, at: usize, error: &BatchError) -> StorageError {
+        let BatchError::TooLarge { limit } = error else { return chunk.corruption_at(at) };
         let cause = format!(
             "a record decompresses to more than {limit} bytes. Give the node more memory (ottla.memory.bytes)"
         );
@@ -187,18 +188,18 @@ impl CleanerRun<'_> {
     }
 
     /// First pass: records the last offset of each key in the dirty segments.
-    fn index(
+    fn build_offset_map(
         &self,
         segments: &[SealedSegment],
         cleaning: &mut Cleaning,
         buffer: &mut Vec<u8>,
     ) -> Result<(), AbortReason> {
-        for segment in segments.iter().filter(|segment| segment.end() > self.log.dirtiness.first_dirty) {
-            let read = segment.read(self, buffer, |piece| {
-                for (at, header, payload) in piece.batches() {
+        for segment in segments.iter().filter(|segment| segment.end() > self.log.dirty_range.first_dirty) {
+            let read = segment.read(self, buffer, |chunk| {
+                for (at, header, payload) in chunk.batches() {
                     let has_room = cleaning
                         .index(&header, payload)
-                        .map_err(|error| self.unreadable(piece, at, &error))?;
+                        .map_err(|error| self.unreadable(chunk, at, &error))?;
                     self.count_map(cleaning.map_bytes());
                     if !has_room {
                         return Ok(ControlFlow::Break(()));
@@ -212,7 +213,7 @@ impl CleanerRun<'_> {
                 // Retention has also deleted all older records, which this segment's keys could have
                 // superseded.
                 Err(_) if segment.is_deleted() => {}
-                Err(end) => return Err(end.unless_outdated(slice::from_ref(segment))),
+                Err(reason) => return Err(reason.unless_outdated(slice::from_ref(segment))),
             }
             cleaning.cover(segment.end());
         }
@@ -257,7 +258,7 @@ impl CleanerRun<'_> {
             Ok(new) => self.rewrite(new, group, cleaning, buffer),
             Err(error) => Err(error.into()),
         };
-        match rewritten.map_err(|end| end.unless_outdated(group)) {
+        match rewritten.map_err(|reason| reason.unless_outdated(group)) {
             Err(AbortReason::Failed(error)) if is_full(&error) => {
                 // Later segments may shrink enough to make room for this one.
                 cleaning.keep_deletions();
@@ -300,8 +301,8 @@ impl CleanerRun<'_> {
     ) -> Result<Option<BatchHeader>, AbortReason> {
         let mut last = None;
         for segment in group {
-            segment.read(self, buffer, |piece| {
-                last = self.copy_piece(piece, cleaning, new)?.or(last);
+            segment.read(self, buffer, |chunk| {
+                last = self.copy_chunk(chunk, cleaning, new)?.or(last);
                 Ok(ControlFlow::Continue(()))
             })?;
         }
@@ -309,22 +310,22 @@ impl CleanerRun<'_> {
     }
 
     /// Writes the retained batches. Returns the last batch header of the piece.
-    fn copy_piece(
+    fn copy_chunk(
         &self,
-        piece: BatchChunk<'_>,
+        chunk: BatchChunk<'_>,
         cleaning: &mut Cleaning,
         new: &mut SegmentRewrite,
     ) -> Result<Option<BatchHeader>, AbortReason> {
         let mut last = None;
-        for (at, header, payload) in piece.batches() {
+        for (at, header, payload) in chunk.batches() {
             last = Some(header);
             new.add(self, |out| {
                 match cleaning
                     .clean(&header, payload, out)
-                    .map_err(|error| self.unreadable(piece, at, &error))?
+                    .map_err(|error| self.unreadable(chunk, at, &error))?
                 {
                     BatchOutcome::Unchanged => {
-                        out.extend_from_slice(&piece.bytes[at..at + header.size_in_bytes()]);
+                        out.extend_from_slice(&chunk.bytes[at..at + header.size_in_bytes()]);
                         Ok(Some(header))
                     }
                     BatchOutcome::Rewritten(header) => Ok(Some(header)),
@@ -345,13 +346,13 @@ impl CleanerRun<'_> {
             return Ok(());
         }
         first_offsets.sort_unstable();
-        self.replica.with(|owned| {
-            let Some(log) = &mut owned.log else { return Ok(()) };
+        self.replica.with(|state| {
+            let Some(log) = &mut state.log else { return Ok(()) };
             log.forget_aborted(&first_offsets)?;
-            if let Some(producers) = owned.partition.producers_mut() {
+            if let Some(producers) = state.partition.producers_mut() {
                 producers.forget_aborted(&first_offsets);
             }
-            log.reset_producer_snapshot(producer_state::snapshot_of(&owned.partition));
+            log.reset_producer_snapshot(producer_state::snapshot_of(&state.partition));
             Ok(())
         })
     }
@@ -365,7 +366,7 @@ impl CleanerRun<'_> {
     /// to another log directory is waiting.
     fn should_continue(&self) -> bool {
         !self.alarm.is_stopped()
-            && !self.log.place.reader.is_removed()
+            && !self.log.location.reader.is_removed()
             && !self.log.abort.load(Ordering::Relaxed)
     }
 }
@@ -374,7 +375,7 @@ impl IoThrottle for CleanerRun<'_> {
     type Error = AbortReason;
 
     fn next_bytes(&self) -> usize {
-        if let Some(bytes) = self.log.place.dir.storage.background().step_bytes()
+        if let Some(bytes) = self.log.location.dir.storage.background().step_bytes()
             && self.yields()
         {
             return bytes;
@@ -386,18 +387,18 @@ impl IoThrottle for CleanerRun<'_> {
 
     /// Pauses if the cleaner's I/O exceeds `log.cleaner.io.max.bytes.per.second`, or if it has delayed client
     /// traffic.
-    fn transferred(&self, bytes: usize) -> Result<(), AbortReason> {
+    fn on_transferred(&self, bytes: usize) -> Result<(), AbortReason> {
         // The watchdog must notice a hang, even if no client uses this disk.
-        self.log.place.dir.activity.mark_in_use();
+        self.log.location.dir.activity.mark_in_use();
         let rate = || self.registry.config().cleaner.io_max_bytes_per_second;
         let planned = rate();
         let now = self.registry.clock.monotonic();
-        let background = self.log.place.dir.storage.background();
+        let background = self.log.location.dir.storage.background();
         let pause = match self.transfer.take().map(Transfer::end) {
             Some(busy) if self.yields() => background.pause_after(busy),
             _ => Duration::ZERO,
         };
-        let mut wait = self.pace.wait_after(bytes, planned, now).max(pause);
+        let mut wait = self.throttle.wait_after(bytes, planned, now).max(pause);
         while !wait.is_zero() && rate() == planned && self.should_continue() {
             let pause = wait.min(MAX_PAUSE);
             self.alarm.pause(pause);

@@ -42,8 +42,8 @@ impl Cleaner {
         let now = self.registry.clock.ticks();
         let dirs = self.dirs.online().map(|dir| (dir.storage.path().to_owned(), (0, 0)));
         let mut uncleanable: BTreeMap<PathBuf, (usize, u64)> = dirs.collect();
-        let backlog = self.backlog.lock();
-        for (id, _) in backlog.failed.iter().filter(|(_, failure)| failure.retry.since(now) > NEVER_MS) {
+        let state = self.state.lock();
+        for (id, _) in state.failed.iter().filter(|(_, failure)| failure.retry.since(now) > NEVER_MS) {
             let Some(replica) = self.registry.by_id(*id) else { continue };
             let (count, bytes) =
                 uncleanable.entry(replica.location().dir.storage.path().to_owned()).or_default();
@@ -51,10 +51,10 @@ impl Cleaner {
             *bytes += replica.size();
         }
         CleanerStatus {
-            max_dirty_ratio: backlog.max_ratio,
-            since_last_run_ms: now.since(backlog.listed),
-            last_duration: backlog.last.duration,
-            last_recopy_ratio: backlog.last.recopy_ratio,
+            max_dirty_ratio: state.max_ratio,
+            since_last_run_ms: now.since(state.listed),
+            last_duration: state.last.duration,
+            last_recopy_ratio: state.last.recopy_ratio,
             uncleanable,
         }
     }

@@ -17,17 +17,17 @@ impl Replica {
         let bytes = BatchBuilder::new(0).last_offset(0).build();
         let batch = Batch::parse(&bytes, 0).ok()?.stamp(log_end, leader_epoch);
         let batch_info = BatchInfo::from(&batch.header);
-        let wakeup = self.with_unless(DiskState::Stalled, |owned| {
-            if owned.partition.leads() != Some(leader_epoch) || owned.partition.log_end() != log_end {
+        let wakeup = self.with_unless(DiskState::Stalled, |state| {
+            if state.partition.leads() != Some(leader_epoch) || state.partition.log_end() != log_end {
                 return None;
             }
-            let log = owned.log.as_mut()?;
+            let log = state.log.as_mut()?;
             self.on_disk(|| log.append(&[batch]))?;
-            owned.count_appended(bytes.len());
+            state.count_appended(bytes.len());
             let mut effects = Effects::default();
             let time = (self.clock.ticks(), self.clock.wall());
-            owned.partition.appended(time, &batch_info, Origin::Coordinator, None, &mut effects);
-            Some(self.publish(owned, &effects))
+            state.partition.on_appended(time, &batch_info, Origin::Coordinator, None, &mut effects);
+            Some(self.publish(state, &effects))
         })??;
         self.wake(wakeup);
         tracing::info!("{}: its log ended in a gap, so offset {log_end} gets an empty batch", self.name);

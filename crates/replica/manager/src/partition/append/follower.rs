@@ -123,22 +123,22 @@ fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, InvalidLeaderBa
 
 /// Returns the time from which the producer of a batch counts as idle. An uncommitted batch has just come
 /// from its client, however old its timestamp is, and the client may retry it here after an election.
-fn append_time(batch: &BatchInfo, sent: &LeaderRecords<'_>, is_mirrored: bool, wall: Millis) -> Millis {
-    if is_mirrored || batch.last_offset < sent.high_watermark {
+fn append_time(batch: &BatchInfo, fetched: &LeaderRecords<'_>, is_mirrored: bool, wall: Millis) -> Millis {
+    if is_mirrored || batch.last_offset < fetched.high_watermark {
         batch.assumed_append_time(wall)
     } else {
         wall
     }
 }
 
-fn follows(owned: &ReplicaState, leader: LeaderRef) -> bool {
-    owned.log.is_some() && owned.partition.follows() == Some((leader.node, leader.epoch))
+fn follows(state: &ReplicaState, leader: LeaderRef) -> bool {
+    state.log.is_some() && state.partition.follows() == Some((leader.node, leader.epoch))
 }
 
 impl Replica {
     /// Returns the start and end of the log.
     pub(crate) fn position(&self) -> LogPosition {
-        self.with(|owned| owned.partition.position())
+        self.with(|state| state.partition.position())
     }
 
     /// Appends a leader's batches unchanged, in one write, and adopts the leader's high watermark and log
@@ -148,66 +148,74 @@ impl Replica {
     /// the leader appended them. Kafka's follower would stop replicating the partition.
     pub(crate) fn append_as_follower(
         self: &Arc<Self>,
-        sent: &LeaderRecords<'_>,
+        fetched: &LeaderRecords<'_>,
     ) -> Result<LogPosition, FollowError> {
-        let parsed = parse(sent.records, sent.leader.epoch)?;
+        let parsed = parse(fetched.records, fetched.leader.epoch)?;
         if self.is_offline() {
             return Err(FollowError::Offline);
         }
         let now = self.clock.ticks();
         let wall = self.clock.wall();
         let is_mirrored = self.settings.load().mirror.as_ref().is_some_and(|it| it.state.follows_source());
-        let (result, wakeup, bytes) = self.with_guard(|owned| {
-            if !follows(owned, sent.leader) || owned.partition.position().log_end != sent.offset {
+        let (result, wakeup, bytes) = self.with_guard(|state| {
+            if !follows(state, fetched.leader) || state.partition.position().log_end != fetched.offset {
                 // After a failed sync, the fetcher repeats its old offset until a sync succeeds.
-                self.sync_if_due(owned, &self.settings.load(), 0, now).ok_or(FollowError::Unsynced)?;
+                self.sync_if_due(state, &self.settings.load(), 0, now).ok_or(FollowError::Unsynced)?;
                 return Err(FollowError::OutOfDate);
             }
             let mut effects = Effects::default();
-            owned.partition.on(now, Event::LeaderAnswered { log_start: sent.log_start }, &mut effects);
+            state.partition.on(now, Event::LeaderAnswered { log_start: fetched.log_start }, &mut effects);
             if effects.truncate_fully_at.is_some() {
-                self.perform(owned, &mut effects);
-                if owned.partition.log_end() != sent.offset || !owned.partition.matches_leader() {
+                self.perform(state, &mut effects);
+                if state.partition.log_end() != fetched.offset || !state.partition.matches_leader() {
                     let error =
-                        if owned.lacks_resync_space { FollowError::DiskFull } else { FollowError::OutOfDate };
-                    return Ok((Err(error), self.publish(owned, &effects), 0));
+                        if state.lacks_resync_space { FollowError::DiskFull } else { FollowError::OutOfDate };
+                    return Ok((Err(error), self.publish(state, &effects), 0));
                 }
             }
-            let written = self.write_batches(owned, &parsed, sent, &mut effects);
+            let written = self.write_batches(state, &parsed, fetched, &mut effects);
             // After an error, the log may still have the first batches.
-            let end = owned.log.as_ref().map_or(0, Log::log_end);
+            let end = state.log.as_ref().map_or(0, Log::log_end);
             let mut bytes = 0;
-            let before = owned.partition.log_end();
+            let before = state.partition.log_end();
             for (stamped, batch_info, transaction_end) in &parsed {
                 if batch_info.base_offset >= before && batch_info.last_offset < end {
                     bytes += stamped.size_in_bytes();
                     let epoch = stamped.header.partition_leader_epoch;
-                    let appended = append_time(batch_info, sent, is_mirrored, wall);
-                    owned.partition.replicated(appended, batch_info, epoch, *transaction_end, &mut effects);
+                    let appended = append_time(batch_info, fetched, is_mirrored, wall);
+                    state.partition.on_replicated(
+                        appended,
+                        batch_info,
+                        epoch,
+                        *transaction_end,
+                        &mut effects,
+                    );
                 }
             }
-            owned.count_appended(bytes);
+            state.count_appended(bytes);
             if written.is_ok() {
-                let high_watermark = sent.high_watermark;
-                let log_start = sent.log_start;
-                owned.partition.on(now, Event::LeaderProgress { high_watermark, log_start }, &mut effects);
+                let high_watermark = fetched.high_watermark;
+                let log_start = fetched.log_start;
+                state.partition.on(now, Event::LeaderProgress { high_watermark, log_start }, &mut effects);
                 // This may advance the log start offset, or mark lost records as recovered.
-                self.perform(owned, &mut effects);
+                self.perform(state, &mut effects);
             }
-            let wakeup = self.publish(owned, &effects);
-            let records = owned.partition.log_end() - before;
-            if bytes > 0 && self.sync_fetched(owned, sent, records, now).is_none() {
+            let wakeup = self.publish(state, &effects);
+            let records = state.partition.log_end() - before;
+            if bytes > 0 && self.sync_fetched(state, fetched, records, now).is_none() {
                 return Ok((Err(FollowError::Unsynced), wakeup, bytes));
             }
-            Ok((written.map(|()| owned.partition.position()), wakeup, bytes))
+            Ok((written.map(|()| state.partition.position()), wakeup, bytes))
         })?;
         self.wake(wakeup);
-        self.location().dir.agenda.appended(bytes);
+        self.location().dir.upkeep_schedule.record_append(bytes);
         self.traffic.add(TopicCounter::ReplicationBytesIn, bytes);
         match result? {
             // The new log start offset could not be stored. Without a retry, the replica would never get in
             // sync.
-            it if it.log_start < sent.log_start && sent.log_start == it.log_end => Err(FollowError::DiskFull),
+            it if it.log_start < fetched.log_start && fetched.log_start == it.log_end => {
+                Err(FollowError::DiskFull)
+            }
             position => Ok(position),
         }
     }
@@ -216,18 +224,18 @@ impl Replica {
     /// sync fails.
     fn sync_fetched(
         self: &Arc<Self>,
-        owned: &mut Locked<'_>,
-        sent: &LeaderRecords<'_>,
+        state: &mut Locked<'_>,
+        fetched: &LeaderRecords<'_>,
         records: i64,
         now: Millis,
     ) -> Option<()> {
         // The next Fetch can complete a reassignment, and Kafka's controllers do not wait for any later sync.
-        let may_join = owned.is_adding_replica && owned.partition.log_end() >= sent.high_watermark;
-        owned.needs_sync |= may_join || self.syncs_at_once();
-        if owned.is_adding_replica && !may_join && self.location().reader.is_sync_due(NEWCOMER_SYNC_BYTES) {
+        let may_join = state.is_adding_replica && state.partition.log_end() >= fetched.high_watermark;
+        state.needs_sync |= may_join || self.syncs_at_once();
+        if state.is_adding_replica && !may_join && self.location().reader.is_sync_due(NEWCOMER_SYNC_BYTES) {
             drop(self.request_sync());
         }
-        self.sync_if_due(owned, &self.settings.load(), records, now)
+        self.sync_if_due(state, &self.settings.load(), records, now)
     }
 
     /// Truncates or clears the log, as the leader's response requires (`Diverged`, `OutOfRange`,
@@ -244,19 +252,19 @@ impl Replica {
         if self.is_offline() {
             return Err(FollowError::Offline);
         }
-        let (position, wakeup) = self.with(|owned| {
-            if !follows(owned, leader) || is_replaced() {
+        let (position, wakeup) = self.with(|state| {
+            if !follows(state, leader) || is_replaced() {
                 return Err(FollowError::OutOfDate);
             }
             let mut effects = Effects::default();
-            owned.partition.on(self.clock.ticks(), event, &mut effects);
-            self.perform(owned, &mut effects);
-            let position = if owned.lacks_resync_space {
+            state.partition.on(self.clock.ticks(), event, &mut effects);
+            self.perform(state, &mut effects);
+            let position = if state.lacks_resync_space {
                 Err(FollowError::DiskFull)
             } else {
-                Ok(owned.partition.position())
+                Ok(state.partition.position())
             };
-            Ok((position, self.publish(owned, &effects)))
+            Ok((position, self.publish(state, &effects)))
         })?;
         self.wake(wakeup);
         if self.is_offline() { Err(FollowError::Offline) } else { position }
@@ -266,22 +274,22 @@ impl Replica {
     /// the leader's log start offset into it, in which case the log is cleared first.
     fn write_batches(
         &self,
-        owned: &mut Locked<'_>,
+        state: &mut Locked<'_>,
         parsed: &Batches,
-        sent: &LeaderRecords<'_>,
+        fetched: &LeaderRecords<'_>,
         effects: &mut Effects,
     ) -> Result<(), FollowError> {
         let Some((first, ..)) = parsed.first() else { return Ok(()) };
         let base = first.header.base_offset;
         let last = first.header.last_offset();
-        let end = owned.partition.log_end();
+        let end = state.partition.log_end();
         if base < end {
-            if !owned.partition.may_reset_log(last, sent.log_start) {
+            if !state.partition.may_reset_log(last, fetched.log_start) {
                 return Err(InvalidLeaderBatch::Offsets { base, last, expected: end }.into());
             }
             effects.truncate_fully_at = Some(base);
-            self.perform(owned, effects);
-            if owned.partition.log_end() != base {
+            self.perform(state, effects);
+            if state.partition.log_end() != base {
                 // The log could not be cleared, probably because file descriptors ran out. The fetcher
                 // retries.
                 return Err(FollowError::OutOfDate);
@@ -295,8 +303,8 @@ impl Replica {
             parsed.iter().map(|(stamped, ..)| stamped.clone()).collect();
         let dir = &self.location().dir;
         let write =
-            |log: &mut Log| dir.activity.run_write(|| log.append_pinned(&stamped, &sent.frame.pin(dir)));
-        Self::with_state_unlocked(owned, write).ok_or(FollowError::OutOfDate)?.map(drop).map_err(|error| {
+            |log: &mut Log| dir.activity.run_write(|| log.append_pinned(&stamped, &fetched.frame.pin(dir)));
+        Self::with_state_unlocked(state, write).ok_or(FollowError::OutOfDate)?.map(drop).map_err(|error| {
             dir.fail(&error);
             match error {
                 _ if dir.is_offline() => FollowError::Offline,

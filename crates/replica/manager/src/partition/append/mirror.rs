@@ -44,14 +44,14 @@ pub enum MirrorWriteError {
 impl Replica {
     /// Returns the state of the log. `None` while the disk hangs.
     #[must_use]
-    pub fn copied_log(&self) -> Option<MirroredLog> {
-        self.peek_unless(DiskState::Hung, |owned| owned.partition.copied_log())
+    pub fn mirrored_log(&self) -> Option<MirroredLog> {
+        self.peek_unless(DiskState::Hung, |state| state.partition.mirrored_log())
     }
 
     /// True if the followers must catch up before more batches are copied.
     #[must_use]
     pub fn awaits_followers(&self) -> bool {
-        let bytes = self.peek_unless(DiskState::Stalled, |owned| owned.uncommitted_bytes);
+        let bytes = self.peek_unless(DiskState::Stalled, |state| state.uncommitted_bytes);
         bytes.is_none_or(|bytes| bytes > MAX_UNCOMMITTED_BYTES)
     }
 
@@ -71,32 +71,32 @@ impl Replica {
         if !self.location().dir.space().accepts(false) {
             return Err(MirrorWriteError::Disk);
         }
-        self.change_copy(&mut |owned, effects| {
-            if !owned.partition.accepts_mirrored(seen.leader_epoch, seen.offset) {
+        self.change_mirrored_log(&mut |state, effects| {
+            if !state.partition.accepts_mirrored(seen.leader_epoch, seen.offset) {
                 return Err(MirrorWriteError::OutOfDate);
             }
             // With 0 bytes, this fails only if the pool is over its limit and this replica over its share.
-            if !owned.producer_memory.has_room_for(0) {
+            if !state.producer_memory.has_room_for(0) {
                 return Err(MirrorWriteError::Memory);
             }
             if let Some(start) = start {
                 effects.truncate_fully_at = Some(start);
-                self.perform(owned, effects);
-                if owned.partition.log_end() != start {
+                self.perform(state, effects);
+                if state.partition.log_end() != start {
                     return Err(MirrorWriteError::Disk);
                 }
             }
-            self.write_copied(owned, batches, frame, effects)
+            self.write_mirrored(state, batches, frame, effects)
         })
     }
 
     /// Deletes the records before the source's log start offset, but not beyond the local high watermark.
     pub fn follow_source_start(&self, start: Offset) {
         // The caller repeats this periodically, so a failure needs no report.
-        let _ = self.change_copy(&mut |owned, effects| {
-            if owned.partition.leads_mirror() {
-                effects.advance_log_start = Some(start.min(owned.partition.high_watermark()));
-                self.perform(owned, effects);
+        let _ = self.change_mirrored_log(&mut |state, effects| {
+            if state.partition.leads_mirror() {
+                effects.advance_log_start = Some(start.min(state.partition.high_watermark()));
+                self.perform(state, effects);
             }
             Ok(())
         });
@@ -109,22 +109,22 @@ impl Replica {
     /// [`MirrorWriteError`].
     pub fn truncate_mirrored(&self, seen: LogEnd, offset: Offset) -> Result<PathBuf, MirrorWriteError> {
         let mut path = PathBuf::new();
-        self.change_copy(&mut |owned, effects| {
-            if !owned.partition.accepts_mirrored(seen.leader_epoch, seen.offset) {
+        self.change_mirrored_log(&mut |state, effects| {
+            if !state.partition.accepts_mirrored(seen.leader_epoch, seen.offset) {
                 return Err(MirrorWriteError::OutOfDate);
             }
-            let log = owned.log.as_ref().ok_or(MirrorWriteError::OutOfDate)?;
+            let log = state.log.as_ref().ok_or(MirrorWriteError::OutOfDate)?;
             let kept = self.location().dir.activity.run_long(|| log.keep_segments(offset..Offset::MAX));
             path = kept
                 .inspect_err(|error| self.handle_storage_error(error))
                 .map_err(|_| MirrorWriteError::Disk)?;
             // A write from before the topic became a mirror topic may still be waiting for the sync of these
             // records.
-            let place = self.location();
-            place.dir.syncer.fail_waiting(&place.reader);
+            let location = self.location();
+            location.dir.syncer.fail_waiting(&location.reader);
             effects.truncate_to = Some(offset);
-            self.perform(owned, effects);
-            if owned.partition.log_end() == offset { Ok(()) } else { Err(MirrorWriteError::Disk) }
+            self.perform(state, effects);
+            if state.partition.log_end() == offset { Ok(()) } else { Err(MirrorWriteError::Disk) }
         })?;
         Ok(path)
     }
@@ -135,11 +135,12 @@ impl Replica {
     pub fn is_unsafe_to_truncate(&self, offset: Offset) -> bool {
         let is_sealed = offset < self.location().reader.sealed_end();
         if self.tiering().is_some() {
-            return is_sealed || self.copied_end(&self.view()).is_none_or(|end| offset < end);
+            return is_sealed || self.uploaded_end(&self.view()).is_none_or(|end| offset < end);
         }
         // Even a record in the active segment may count, because other replicas roll at different offsets and
         // a backup includes the active segment.
-        let has_copies = self.remote().is_some() || self.peek(|owned| !owned.partition.remotes().is_empty());
+        let has_copies =
+            self.remote().is_some() || self.peek(|state| !state.partition.followers().is_empty());
         self.settings.load().cleanup_compact && (is_sealed || has_copies)
     }
 
@@ -155,10 +156,10 @@ impl Replica {
     ) -> Result<(), MirrorWriteError> {
         const ABORT: TransactionEnd =
             TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
-        self.change_copy(&mut |owned, effects| {
-            let mut open: Vec<_> = owned.partition.producers().open_before(Offset::MAX).collect();
+        self.change_mirrored_log(&mut |state, effects| {
+            let mut open: Vec<_> = state.partition.producers().open_before(Offset::MAX).collect();
             loop {
-                let partition = &mut owned.partition;
+                let partition = &mut state.partition;
                 let producers = partition
                     .next_cutover_markers(old_ids, MAX_MARKERS)
                     .ok_or(MirrorWriteError::OutOfDate)?;
@@ -175,7 +176,7 @@ impl Replica {
                 });
                 let batches: Vec<Batch> = batches.collect();
                 let frame = FrameRef::new(batches.iter().map(|batch| batch.bytes.len()).sum());
-                self.write_copied(owned, &batches, &frame, effects)?;
+                self.write_mirrored(state, &batches, &frame, effects)?;
             }
         })
     }
@@ -183,7 +184,7 @@ impl Replica {
     /// Rewrites the markers of a completed cutover if they were lost in an election. If the result is false,
     /// the caller must schedule a [`retry`](crate::disk_failures::store_retry::retry).
     pub(crate) fn restore_cutover_markers(self: &Arc<Self>) -> bool {
-        let Some(cutover) = self.peek(|owned| owned.partition.unmarked_cutover()) else { return true };
+        let Some(cutover) = self.peek(|state| state.partition.unmarked_cutover()) else { return true };
         let mut aborted = |first, producer| {
             tracing::warn!(
                 "{} has lost markers of its mirror's cutover, so its leader aborted the mirrored transaction \
@@ -199,22 +200,22 @@ impl Replica {
     /// confirmed the high watermark yet.
     #[must_use]
     pub fn make_mirrored_log_durable(&self, epoch: LeaderEpoch) -> Option<[PendingAck; 2]> {
-        let is_confirmed = self.peek_unless(DiskState::Hung, |owned| {
-            !owned.partition.is_unconfirmed(owned.partition.log_end())
+        let is_confirmed = self.peek_unless(DiskState::Hung, |state| {
+            !state.partition.is_unconfirmed(state.partition.log_end())
         })?;
         let replicated = self.durable_to_end(epoch).ok()?;
         is_confirmed.then(|| [replicated, self.request_sync()])
     }
 
     /// Runs `change` under both locks, and publishes its effects even if it fails.
-    fn change_copy(&self, change: &mut Change<'_>) -> Result<(), MirrorWriteError> {
+    fn change_mirrored_log(&self, change: &mut Change<'_>) -> Result<(), MirrorWriteError> {
         if self.is_offline() {
             return Err(MirrorWriteError::Disk);
         }
-        let changed = self.with_guard_unless(DiskState::Hung, |owned| {
+        let changed = self.with_guard_unless(DiskState::Hung, |state| {
             let mut effects = Effects::default();
-            let result = change(owned, &mut effects);
-            (result, self.publish(owned, &effects))
+            let result = change(state, &mut effects);
+            (result, self.publish(state, &effects))
         });
         let (result, wakeup) = changed.ok_or(MirrorWriteError::Disk)?;
         self.wake(wakeup);
@@ -222,9 +223,9 @@ impl Replica {
     }
 
     /// Writes the batches unchanged, and reports those that reached the log to the core.
-    fn write_copied(
+    fn write_mirrored(
         self: &Arc<Self>,
-        owned: &mut Locked<'_>,
+        state: &mut Locked<'_>,
         batches: &[Batch],
         frame: &FrameRef,
         effects: &mut Effects,
@@ -238,10 +239,10 @@ impl Replica {
             let written = dir.activity.run_write(|| log.append_pinned(&stamped, &frame.pin(dir)));
             (written, log.log_end())
         };
-        let (written, end) = Self::with_state_unlocked(owned, write).ok_or(MirrorWriteError::OutOfDate)?;
+        let (written, end) = Self::with_state_unlocked(state, write).ok_or(MirrorWriteError::OutOfDate)?;
         let now = self.clock.ticks();
         let wall = self.clock.wall();
-        let records = end - owned.partition.log_end();
+        let records = end - state.partition.log_end();
         let mut bytes = 0;
         // After an error, the log may still have the first batches.
         for batch in batches.iter().take_while(|batch| batch.header.last_offset() < end) {
@@ -249,7 +250,7 @@ impl Replica {
             let outcome = if header.is_control() { TransactionEnd::of(batch) } else { None };
             let epoch = header.partition_leader_epoch;
             let batch_info = BatchInfo::from(header);
-            owned.partition.appended_mirrored(
+            state.partition.on_mirrored_append(
                 (now, batch_info.assumed_append_time(wall)),
                 &batch_info,
                 epoch,
@@ -258,11 +259,11 @@ impl Replica {
             );
             bytes += batch.bytes.len();
         }
-        owned.count_appended(bytes);
-        dir.agenda.appended(bytes);
+        state.count_appended(bytes);
+        dir.upkeep_schedule.record_append(bytes);
         written.inspect_err(|error| dir.fail(error)).map_err(|_| MirrorWriteError::Disk)?;
-        owned.needs_sync |= self.syncs_at_once();
-        self.sync_if_due(owned, &self.settings.load(), records, now).ok_or(MirrorWriteError::Disk)
+        state.needs_sync |= self.syncs_at_once();
+        self.sync_if_due(state, &self.settings.load(), records, now).ok_or(MirrorWriteError::Disk)
     }
 }
 

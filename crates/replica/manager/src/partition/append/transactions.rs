@@ -27,18 +27,20 @@ impl Verification {
         self.replica.name()
     }
 
-    /// Returns `NONE` if the first batch may be appended. `answer` is the coordinator's error code.
+    /// Returns `NONE` if the first batch may be appended. `coordinator_error` is the coordinator's error
+    /// code.
     #[must_use]
-    pub fn result(&self, answer: ErrorCode) -> ErrorCode {
+    pub fn result(&self, coordinator_error: ErrorCode) -> ErrorCode {
         let Self { producer, epoch, number, .. } = *self;
-        self.replica.with(|owned| owned.partition.verified(producer, epoch, number, answer))
+        self.replica
+            .with(|state| state.partition.verification_result(producer, epoch, number, coordinator_error))
     }
 }
 
 impl Drop for Verification {
     fn drop(&mut self) {
-        self.replica.with(|owned| {
-            if let Some(verifications) = owned.partition.verifications_mut() {
+        self.replica.with(|state| {
+            if let Some(verifications) = state.partition.verifications_mut() {
                 verifications.finish(self.producer, self.epoch, self.number);
             }
         });
@@ -55,7 +57,7 @@ impl Replica {
         if self.is_offline() {
             return None;
         }
-        let number = self.with(|owned| owned.partition.verify(producer, epoch))?;
+        let number = self.with(|state| state.partition.begin_verification(producer, epoch))?;
         Some(Verification { replica: Arc::clone(self), producer, epoch, number })
     }
 

@@ -92,13 +92,13 @@ impl Replica {
         Batch::parse(&bytes, 0).map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
 
-    /// Returns the number of readable bytes from the batch that contains `from`, but at most `most`. An error
-    /// counts as `most`, so that the caller does not wait.
+    /// Returns the number of readable bytes from the batch that contains `from`, but at most `max_bytes`. An
+    /// error counts as `max_bytes`, so that the caller does not wait.
     #[must_use]
-    pub fn bytes_from(&self, from: Offset, most: usize, reader: FetchIsolation) -> usize {
-        let fetched = self.read_as_leader(from, most, reader);
+    pub fn bytes_from(&self, from: Offset, max_bytes: usize, reader: FetchIsolation) -> usize {
+        let fetched = self.read_as_leader(from, max_bytes, reader);
         let has_more = fetched.bytes > 0 && fetched.end < reader.bound(&fetched.view);
-        if has_more || fetched.is_final() { most } else { fetched.bytes.min(most) }
+        if has_more || fetched.is_final() { max_bytes } else { fetched.bytes.min(max_bytes) }
     }
 
     fn read_as_leader(&self, from: Offset, max_bytes: usize, reader: FetchIsolation) -> ReadResult {

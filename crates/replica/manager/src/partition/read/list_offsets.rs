@@ -27,8 +27,8 @@ impl Replica {
         self.list_offset_within(query, isolation, current_leader_epoch, &mut |_| true)
     }
 
-    /// Same as [`list_offset`](Self::list_offset), but a search by timestamp calls `room` before it allocates
-    /// memory.
+    /// Same as [`list_offset`](Self::list_offset), but a search by timestamp calls `reserve_memory` before it
+    /// allocates memory.
     ///
     /// # Errors
     /// As `list_offset`.
@@ -37,7 +37,7 @@ impl Replica {
         query: OffsetQuery,
         isolation: Isolation,
         current_leader_epoch: LeaderEpoch,
-        room: &mut ReserveMemory<'_>,
+        reserve_memory: &mut ReserveMemory<'_>,
     ) -> Result<TimestampAndOffset, ErrorCode> {
         let view = self.view();
         // In ListOffsets, only -1 means "no epoch". Fetch accepts all negative epochs.
@@ -62,28 +62,28 @@ impl Replica {
             && matches!(isolation, Isolation::Uncommitted | Isolation::Committed);
         // Consumers compare this epoch with those of later batches. Mirrored batches keep the source's
         // epochs, so none of them has this leader's.
-        let own_epoch = if view.leads_copy { -1 } else { view.leader_epoch };
+        let own_epoch = if view.leads_mirror { -1 } else { view.leader_epoch };
         let position = |offset| {
             let epoch = LeaderEpochs::new(self.location().reader.epochs()).epoch_of(offset);
             TimestampAndOffset { offset, timestamp: -1, leader_epoch: epoch.unwrap_or(own_epoch) }
         };
         let found = match query {
             OffsetQuery::Latest if unknown_end => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
-            OffsetQuery::Latest if view.leads_copy => Some(position(end)),
+            OffsetQuery::Latest if view.leads_mirror => Some(position(end)),
             OffsetQuery::Latest => {
                 Some(TimestampAndOffset { offset: end, timestamp: -1, leader_epoch: view.leader_epoch })
             }
             OffsetQuery::Earliest => Some(position(view.log_start)),
             OffsetQuery::EarliestLocal => Some(position(view.local_start)),
             OffsetQuery::LatestTiered => {
-                self.copied_end(&view).filter(|end| *end > view.log_start).map(|end| position(end - 1))
+                self.uploaded_end(&view).filter(|end| *end > view.log_start).map(|end| position(end - 1))
             }
             OffsetQuery::EarliestPendingUpload => {
-                self.copied_end(&view).filter(|first| *first < end).map(position)
+                self.uploaded_end(&view).filter(|first| *first < end).map(position)
             }
             // Records beyond the end may still be lost.
             OffsetQuery::MaxTimestamp | OffsetQuery::At(_) => {
-                match self.search(query, room)?.filter(|hit| hit.offset < end) {
+                match self.search(query, reserve_memory)?.filter(|hit| hit.offset < end) {
                     None if unknown_end => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
                     hit => hit,
                 }
@@ -93,16 +93,16 @@ impl Replica {
     }
 
     /// Returns the first offset that is not in remote storage. `None` if that is unknown, or without tiering.
-    pub(crate) fn copied_end(&self, view: &PartitionView) -> Option<Offset> {
-        let known = self.tiering().and(self.remote())?.uploaded_end(self, &self.lineage_of(view));
-        known.or((view.log_start == view.local_start).then_some(view.log_start))
+    pub(crate) fn uploaded_end(&self, view: &PartitionView) -> Option<Offset> {
+        let uploaded_end = self.tiering().and(self.remote())?.uploaded_end(self, &self.lineage_of(view));
+        uploaded_end.or((view.log_start == view.local_start).then_some(view.log_start))
     }
 
     /// Finds a record by timestamp. [`OffsetQuery::At`] searches remote storage before the local log.
     fn search(
         &self,
         query: OffsetQuery,
-        room: &mut ReserveMemory<'_>,
+        reserve_memory: &mut ReserveMemory<'_>,
     ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
         loop {
             let view = self.view();
@@ -110,7 +110,7 @@ impl Replica {
                 && view.log_start < view.local_start
             {
                 let search = |remote: Arc<dyn RemoteLogs>| {
-                    remote.find_timestamp(self, &self.lineage_of(&view), timestamp, room)
+                    remote.find_timestamp(self, &self.lineage_of(&view), timestamp, reserve_memory)
                 };
                 let Some(Poll::Ready(found)) = self.remote().map(search) else {
                     return Err(ErrorCode::REQUEST_TIMED_OUT);
@@ -120,8 +120,8 @@ impl Replica {
                 }
             }
             let hit = self.read_log(|log| match query {
-                OffsetQuery::At(timestamp) => Ok(log.find_by_timestamp(timestamp, room)?),
-                _ => Ok(log.max_timestamp(room)?),
+                OffsetQuery::At(timestamp) => Ok(log.find_by_timestamp(timestamp, reserve_memory)?),
+                _ => Ok(log.max_timestamp(reserve_memory)?),
             })?;
             // A segment that was offloaded between the remote and the local search was seen by neither, so
             // both are repeated in that case.

@@ -70,20 +70,20 @@ impl PendingLeader {
     /// Returns the state of the log. `None` if the disk does not respond.
     #[must_use]
     pub fn log(&self) -> Option<PendingLeaderLog> {
-        self.replica.with_unless(DiskState::Stalled, |owned| PendingLeaderLog::of(&owned.partition))
+        self.replica.with_unless(DiskState::Stalled, |state| PendingLeaderLog::of(&state.partition))
     }
 
-    /// Replaces the local log by an empty one that starts after the remote prefix `head`, and aborts the
+    /// Replaces the local log by an empty one that starts after the remote prefix `prefix`, and aborts the
     /// transactions that are open there. Blocks on the disk. False if the replica is no longer pending, or if
     /// the disk fails.
     #[must_use]
-    pub fn continue_after(&self, head: RemotePrefix) -> bool {
-        let end = head.local_start;
-        let changed = self.change(|owned, effects| {
-            owned.partition.on(self.replica.clock.ticks(), Event::BehindRemote(Box::new(head)), effects);
-            self.replica.perform(owned, effects);
-            let is_replaced = effects.view_changed && owned.partition.local_start() == end;
-            if is_replaced { self.abort_open_transactions(owned, effects) } else { None }
+    pub fn continue_after(&self, prefix: RemotePrefix) -> bool {
+        let end = prefix.local_start;
+        let changed = self.change(|state, effects| {
+            state.partition.on(self.replica.clock.ticks(), Event::BehindRemote(Box::new(prefix)), effects);
+            self.replica.perform(state, effects);
+            let is_replaced = effects.view_changed && state.partition.local_start() == end;
+            if is_replaced { self.abort_open_transactions(state, effects) } else { None }
         });
         changed.is_some() && self.replica.sync_log_start()
     }
@@ -92,30 +92,35 @@ impl PendingLeader {
     /// longer pending, or if the disk fails.
     #[must_use]
     pub fn advance_start(&self, to: Offset) -> bool {
-        let changed = self.change(|owned, effects| {
+        let changed = self.change(|state, effects| {
             effects.advance_log_start = Some(to);
-            self.replica.perform(owned, effects);
-            (owned.partition.log_start() >= to).then_some(())
+            self.replica.perform(state, effects);
+            (state.partition.log_start() >= to).then_some(())
         });
         changed.is_some() && self.replica.sync_log_start()
     }
 
-    /// Prepends the remote prefix `head` and the placeholder batches from [`placeholder_batches`] to the
+    /// Prepends the remote prefix `prefix` and the placeholder batches from [`placeholder_batches`] to the
     /// local log. Blocks on the disk. `None` if the replica is no longer pending, the local log start offset
     /// has moved, or the disk fails.
     #[must_use]
-    pub fn attach_head(&self, head: &RemotePrefix, placeholder_batches: &[StampedBatch]) -> Option<()> {
-        let end = placeholder_batches.last().map_or(head.local_start, |last| last.header.next_offset());
-        self.change(|owned, effects| {
-            if owned.partition.local_start() != end {
+    pub fn attach_remote_prefix(
+        &self,
+        prefix: &RemotePrefix,
+        placeholder_batches: &[StampedBatch],
+    ) -> Option<()> {
+        let end = placeholder_batches.last().map_or(prefix.local_start, |last| last.header.next_offset());
+        self.change(|state, effects| {
+            if state.partition.local_start() != end {
                 return None;
             }
-            let log = owned.log.as_mut()?;
-            self.replica.on_disk(|| log.set_loss(owned.partition.loss_after(head)))?;
-            self.replica
-                .on_disk(|| log.prepend(placeholder_batches).and_then(|()| log.attach_remote_prefix(head)))?;
-            let producers = self.replica.replay(log, &mut owned.producer_state_incomplete);
-            owned.partition.head_attached(head, producers, effects);
+            let log = state.log.as_mut()?;
+            self.replica.on_disk(|| log.set_loss(state.partition.loss_after(prefix)))?;
+            self.replica.on_disk(|| {
+                log.prepend(placeholder_batches).and_then(|()| log.attach_remote_prefix(prefix))
+            })?;
+            let producers = self.replica.replay(log, &mut state.producer_state_incomplete);
+            state.partition.on_prefix_attached(prefix, producers, effects);
             Some(())
         })
     }
@@ -126,11 +131,11 @@ impl PendingLeader {
         &self,
         change: impl FnOnce(&mut ReplicaState, &mut Effects) -> Option<()>,
     ) -> Option<()> {
-        let (result, wakeup) = self.replica.with_unless(DiskState::Stalled, |owned| {
+        let (result, wakeup) = self.replica.with_unless(DiskState::Stalled, |state| {
             let mut effects = Effects::default();
-            let lasts = owned.partition.pending_leader_epoch() == Some(self.leader_epoch);
-            let result = if lasts { change(owned, &mut effects) } else { None };
-            (result, self.replica.publish(owned, &effects))
+            let is_still_pending = state.partition.pending_leader_epoch() == Some(self.leader_epoch);
+            let result = if is_still_pending { change(state, &mut effects) } else { None };
+            (result, self.replica.publish(state, &effects))
         })?;
         self.replica.wake(wakeup);
         result
@@ -138,28 +143,28 @@ impl PendingLeader {
 
     /// Writes abort markers in place of lost ones, because the coordinators have completed these transactions
     /// and will not send markers again.
-    fn abort_open_transactions(&self, owned: &mut ReplicaState, effects: &mut Effects) -> Option<()> {
+    fn abort_open_transactions(&self, state: &mut ReplicaState, effects: &mut Effects) -> Option<()> {
         let wall = self.replica.clock.wall();
         let markers =
-            aborts(owned.partition.producers(), owned.partition.log_end(), self.leader_epoch, wall)?;
+            abort_markers(state.partition.producers(), state.partition.log_end(), self.leader_epoch, wall)?;
         // A mirrored partition gets the real markers from its source, or aborts the transactions at its
         // cutover.
         if markers.is_empty() || self.replica.settings.load().is_mirror_topic() {
             return Some(());
         }
-        let log = owned.log.as_mut()?;
+        let log = state.log.as_mut()?;
         let written = self.replica.on_disk(|| log.append(&markers).and_then(|_| log.flush()));
         // After an error, the log may still have the first markers.
         for marker in markers.iter().filter(|marker| marker.header.base_offset < log.log_end()) {
             let batch = BatchInfo::from(&marker.header);
-            owned.partition.replicated(wall, &batch, self.leader_epoch, Some(ABORT), effects);
+            state.partition.on_replicated(wall, &batch, self.leader_epoch, Some(ABORT), effects);
         }
         written.map(drop)
     }
 }
 
 /// Returns markers that abort all open transactions, from the offset `base` on.
-fn aborts(
+fn abort_markers(
     producers: &ProducerTable,
     base: Offset,
     epoch: LeaderEpoch,
@@ -172,19 +177,19 @@ fn aborts(
     markers.collect()
 }
 
-/// Returns placeholder batches for the lost offsets between `head` and `end`. They abort the transactions
-/// that are open in `head`, which a later marker could otherwise commit. `None` if the gap has too few
+/// Returns placeholder batches for the lost offsets between `prefix` and `end`. They abort the transactions
+/// that are open in `prefix`, which a later marker could otherwise commit. `None` if the gap has too few
 /// offsets for these markers, or too many for one segment.
 #[must_use]
-pub fn placeholder_batches(head: &RemotePrefix, end: Offset, time: Millis) -> Option<Vec<StampedBatch>> {
-    if i32::try_from(end - head.local_start).ok()? == 0 {
+pub fn placeholder_batches(prefix: &RemotePrefix, end: Offset, time: Millis) -> Option<Vec<StampedBatch>> {
+    if i32::try_from(end - prefix.local_start).ok()? == 0 {
         return Some(Vec::new());
     }
-    let (epoch, _) = head.epochs.latest()?;
-    let lost = LostMarkers::new(&head.producers, Some(head.local_start..end));
+    let (epoch, _) = prefix.epochs.latest()?;
+    let lost = LostMarkers::new(&prefix.producers, Some(prefix.local_start..end));
     let SyntheticMarkers { by_gap, undecided } = lost.decide(&KnownOutcomes::default());
     let mut markers = by_gap.concat();
     // The snapshot of a remote segment may lack the producer's batches, and therefore their timestamps.
     markers.iter_mut().for_each(|marker| marker.batch.max_timestamp = time);
-    undecided.is_empty().then(|| recovery::placeholder_batches(&(head.local_start..end), &markers, epoch))
+    undecided.is_empty().then(|| recovery::placeholder_batches(&(prefix.local_start..end), &markers, epoch))
 }

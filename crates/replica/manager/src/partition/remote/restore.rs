@@ -24,11 +24,11 @@ impl PendingLeader {
     /// replica leads, so an unfinished restore is repeated after a restart.
     #[must_use]
     pub fn begin_restore(&self, start: Offset) -> Option<()> {
-        self.change(|owned, effects| {
-            owned.partition.on(self.replica.clock.ticks(), Event::Resync, effects);
+        self.change(|state, effects| {
+            state.partition.on(self.replica.clock.ticks(), Event::Resync, effects);
             effects.truncate_fully_at = Some(start);
-            self.replica.perform(owned, effects);
-            (owned.partition.local_start() == start && owned.partition.log_end() == start).then_some(())
+            self.replica.perform(state, effects);
+            (state.partition.local_start() == start && state.partition.log_end() == start).then_some(())
         })
     }
 
@@ -41,14 +41,14 @@ impl PendingLeader {
             return None;
         }
         let wall = replica.clock.wall();
-        self.change(|owned, effects| {
-            let log = owned.log.as_mut()?;
+        self.change(|state, effects| {
+            let log = state.log.as_mut()?;
             let written = replica.on_disk(|| log.append(batches).and_then(|_| log.flush()));
             // After an error, the log may still have the first batches.
             for batch in batches.iter().filter(|batch| batch.header.base_offset < log.log_end()) {
                 let epoch = batch.header.partition_leader_epoch;
                 let batch_info = BatchInfo::from(&batch.header);
-                owned.partition.replicated(
+                state.partition.on_replicated(
                     batch_info.assumed_append_time(wall),
                     &batch_info,
                     epoch,
@@ -63,10 +63,10 @@ impl PendingLeader {
     /// Commits the restored records. `log_start` may be within the first batch.
     #[must_use]
     pub fn finish_restore(&self, log_start: Offset) -> Option<()> {
-        self.change(|owned, effects| {
-            owned.partition.on(self.replica.clock.ticks(), Event::RestoredFromBackup { log_start }, effects);
-            self.replica.perform(owned, effects);
-            (owned.partition.log_start() == log_start).then_some(())
+        self.change(|state, effects| {
+            state.partition.on(self.replica.clock.ticks(), Event::RestoredFromBackup { log_start }, effects);
+            self.replica.perform(state, effects);
+            (state.partition.log_start() == log_start).then_some(())
         })?;
         self.replica.sync_log_start().then_some(())
     }

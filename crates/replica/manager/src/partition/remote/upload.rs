@@ -52,8 +52,8 @@ pub struct SegmentUpload {
     sealed: SealedSegment,
 }
 
-fn leads(owned: &ReplicaState, epoch: LeaderEpoch) -> bool {
-    owned.partition.leads() == Some(epoch)
+fn leads(state: &ReplicaState, epoch: LeaderEpoch) -> bool {
+    state.partition.leads() == Some(epoch)
 }
 
 impl Replica {
@@ -62,13 +62,13 @@ impl Replica {
     pub fn leader_log(&self) -> Option<LeaderLog> {
         let now = self.clock.wall();
         let retention = retention::limits(&self.settings.load());
-        self.with_unless(DiskState::Stalled, |owned| {
-            let leader_epoch = owned.partition.leads()?;
+        self.with_unless(DiskState::Stalled, |state| {
+            let leader_epoch = state.partition.leads()?;
             Some(LeaderLog {
                 leader_epoch,
-                segments: self.stored_segments(owned, now)?,
-                lineage: owned.partition.lineage(),
-                last_stable_offset: owned.partition.last_stable_offset(),
+                segments: self.stored_segments(state, now)?,
+                lineage: state.partition.lineage(),
+                last_stable_offset: state.partition.last_stable_offset(),
                 retention,
             })
         })?
@@ -84,23 +84,23 @@ impl Replica {
     /// Prepares the upload of the sealed segment at `base`. May block on the disk. `None` if this broker does
     /// not lead in `epoch`, the segment is gone, or a repair must first restore a transaction marker.
     #[must_use]
-    pub fn segment_copy(self: &Arc<Self>, epoch: LeaderEpoch, base: Offset) -> Option<SegmentUpload> {
+    pub fn prepare_upload(self: &Arc<Self>, epoch: LeaderEpoch, base: Offset) -> Option<SegmentUpload> {
         let sealed =
             self.location().reader.sealed_segments(base + 1).pop().filter(|one| one.base_offset() == base)?;
         let offsets = base..sealed.end();
-        self.with(|owned| {
-            if !leads(owned, epoch)
+        self.with(|state| {
+            if !leads(state, epoch)
                 || self.may_lack_aborts.load(Ordering::Acquire)
-                || owned.partition.local_start() >= offsets.end
+                || state.partition.local_start() >= offsets.end
                 // Readers of the remote segment would mistake an open transaction for an aborted one.
-                || owned.partition.producers().open_before(offsets.end).next().is_some()
+                || state.partition.producers().open_before(offsets.end).next().is_some()
             {
                 return None;
             }
-            let aborted = self.aborted_in(owned, offsets.clone())?;
+            let aborted = self.aborted_in(state, offsets.clone())?;
             let end = SegmentEndState::of(
-                owned.partition.epochs(),
-                owned.partition.producers(),
+                state.partition.epochs(),
+                state.partition.producers(),
                 offsets.end,
                 aborted,
             );
@@ -112,10 +112,10 @@ impl Replica {
 
     /// Seals the active segment if it begins at `base`, and this broker leads in `epoch`. May wait for the
     /// disk.
-    pub fn roll_for_copy(&self, epoch: LeaderEpoch, base: Offset) {
-        self.with(|owned| {
-            let is_due = leads(owned, epoch) && self.location().reader.sealed_end() == base;
-            if let Some(log) = &mut owned.log
+    pub fn roll_for_upload(&self, epoch: LeaderEpoch, base: Offset) {
+        self.with(|state| {
+            let is_due = leads(state, epoch) && self.location().reader.sealed_end() == base;
+            if let Some(log) = &mut state.log
                 && is_due
             {
                 let _ = self.on_disk(|| log.roll());
@@ -128,7 +128,7 @@ impl Replica {
     #[must_use]
     pub fn expire_remote(&self, epoch: LeaderEpoch, to: Offset) -> bool {
         let advance =
-            |owned: &mut ReplicaState| leads(owned, epoch).then(|| self.advance_log_start(owned, to));
+            |state: &mut ReplicaState| leads(state, epoch).then(|| self.advance_log_start(state, to));
         // A replica on a hung disk is not told about new leaders, so it may wrongly think that it still
         // leads.
         let Some(wakeup) = (!self.is_offline()).then(|| self.with(advance)).flatten() else { return false };
@@ -147,7 +147,7 @@ impl IoThrottle for UnthrottledReads {
         STEP_BYTES
     }
 
-    fn transferred(&self, _: usize) -> Result<(), StorageError> {
+    fn on_transferred(&self, _: usize) -> Result<(), StorageError> {
         Ok(())
     }
 }
@@ -166,11 +166,11 @@ impl SegmentUpload {
     ) -> Result<bool, ErrorCode> {
         let mut buffer = Vec::new();
         let mut headers = Vec::new();
-        let read = self.sealed.read(&UnthrottledReads, &mut buffer, |piece: BatchChunk<'_>| {
-            piece.verify()?;
+        let read = self.sealed.read(&UnthrottledReads, &mut buffer, |chunk: BatchChunk<'_>| {
+            chunk.verify()?;
             headers.clear();
-            headers.extend(piece.batches().map(|(_, header, _)| header));
-            Ok(each(piece.bytes, &headers))
+            headers.extend(chunk.batches().map(|(_, header, _)| header));
+            Ok(each(chunk.bytes, &headers))
         });
         if SealedSegment::are_outdated(std::slice::from_ref(&self.sealed)) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);

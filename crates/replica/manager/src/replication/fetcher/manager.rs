@@ -76,7 +76,7 @@ pub(crate) struct FetcherManager {
     registry: Arc<ReplicaRegistry>,
     throttles: Arc<Throttles>,
     memory: Arc<FetcherMemory>,
-    parts: OnceLock<ReplicationContext>,
+    context: OnceLock<ReplicationContext>,
     fetchers: Mutex<Fetchers>,
 }
 
@@ -90,24 +90,27 @@ impl FetcherManager {
     pub(crate) fn new(registry: Arc<ReplicaRegistry>, throttles: Arc<Throttles>, metrics: &Metrics) -> Self {
         let memory = Arc::new(FetcherMemory::default());
         metrics.memory.add(MemoryPool::Followers.name(), &memory, FetcherMemory::used);
-        Self { registry, throttles, memory, parts: OnceLock::new(), fetchers: Mutex::default() }
+        Self { registry, throttles, memory, context: OnceLock::new(), fetchers: Mutex::default() }
     }
 
     /// Starts to follow leaders. No image may be applied meanwhile. Later calls change nothing.
-    pub(crate) fn start(&self, parts: ReplicationContext) {
-        if self.parts.set(parts).is_err() {
+    pub(crate) fn start(&self, context: ReplicationContext) {
+        if self.context.set(context).is_err() {
             return;
         }
         self.fetchers.lock().per_leader = self.registry.config().replica_fetch.fetchers;
-        self.follow(self.followers(|_| true));
+        self.follow(self.follower_replicas(|_| true));
     }
 
-    /// Returns the replicas that do not lead and that `wanted` picks, with their leaders.
-    fn followers(&self, wanted: impl Fn(&Replica) -> bool) -> Vec<(Arc<Replica>, FollowedLeader)> {
+    /// Returns the replicas that do not lead and that `is_selected` picks, with their leaders.
+    fn follower_replicas(
+        &self,
+        is_selected: impl Fn(&Replica) -> bool,
+    ) -> Vec<(Arc<Replica>, FollowedLeader)> {
         let mut followers = Vec::new();
         self.registry.each(|replica| {
             let view = replica.view();
-            if !view.is_leader && !view.is_pending_leader && wanted(replica) {
+            if !view.is_leader && !view.is_pending_leader && is_selected(replica) {
                 let following = FollowedLeader { leader: view.leader, leader_epoch: view.leader_epoch };
                 followers.push((Arc::clone(replica), following));
             }
@@ -137,15 +140,15 @@ impl FetcherManager {
     }
 
     fn connect(&self, task: &FetcherDriver, endpoint: Option<&Endpoint>) {
-        let link = |parts: &ReplicationContext, endpoint: &Endpoint| {
-            parts.links.link(task.leader, &endpoint.host, endpoint.port)
+        let link = |context: &ReplicationContext, endpoint: &Endpoint| {
+            context.links.link(task.leader, &endpoint.host, endpoint.port)
         };
-        task.set_link(self.parts.get().zip(endpoint).map(|(parts, endpoint)| link(parts, endpoint)));
+        task.set_link(self.context.get().zip(endpoint).map(|(context, endpoint)| link(context, endpoint)));
     }
 
     /// Moves replicas to the fetchers of their new leaders.
     pub(crate) fn follow(&self, changes: Vec<(Arc<Replica>, FollowedLeader)>) {
-        let Some(parts) = self.parts.get() else { return };
+        let Some(context) = self.context.get() else { return };
         if changes.is_empty() {
             return;
         }
@@ -174,7 +177,7 @@ impl FetcherManager {
                 let task =
                     Arc::new(FetcherDriver::new(id.0, &self.registry, throttles, Arc::clone(&self.memory)));
                 self.connect(&task, fetchers.endpoints.get(&id.0));
-                task.start(&parts.runtime);
+                task.start(&context.runtime);
                 task
             });
             task.core.lock().assign(key, following.leader_epoch, replica.position());
@@ -209,23 +212,23 @@ impl FetcherManager {
     /// directories continue.
     pub(crate) fn replace_fetchers_in(&self, dir: usize) {
         // The holder of the lock may be blocked on the same disk. In that case, the next call does the work.
-        if let Some((parts, fetchers)) = self.parts.get().zip(self.fetchers.try_lock()) {
-            fetchers.tasks.values().for_each(|task| task.replace_if_in(dir, &parts.runtime));
+        if let Some((context, fetchers)) = self.context.get().zip(self.fetchers.try_lock()) {
+            fetchers.tasks.values().for_each(|task| task.replace_if_in(dir, &context.runtime));
         }
     }
 
     /// Returns a new connection to a broker, and the runtime for its requests.
     pub(crate) fn link_to(&self, node: NodeId) -> Option<(Arc<dyn LeaderConnection>, Handle)> {
-        let parts = self.parts.get()?;
+        let context = self.context.get()?;
         let endpoint = self.fetchers.lock().endpoints.get(&node)?.clone();
-        Some((parts.links.link(node, &endpoint.host, endpoint.port), parts.runtime.clone()))
+        Some((context.links.link(node, &endpoint.host, endpoint.port), context.runtime.clone()))
     }
 
     /// Changes the number of fetchers per leader. Partitions move to their new fetchers.
     pub(crate) fn set_fetchers(&self, per_leader: u32) {
         let assigned = {
             let mut fetchers = self.fetchers.lock();
-            if fetchers.per_leader == per_leader || self.parts.get().is_none() {
+            if fetchers.per_leader == per_leader || self.context.get().is_none() {
                 return;
             }
             fetchers.per_leader = per_leader;
@@ -235,7 +238,7 @@ impl FetcherManager {
             let number = fetcher_of(&replica.name, per_leader);
             assigned.get(&replica.id()).is_some_and(|(_, before)| *before != number)
         };
-        let moved = self.followers(moves);
+        let moved = self.follower_replicas(moves);
         tracing::info!(
             "num.replica.fetchers is now {per_leader}; {} partitions move to other fetchers",
             moved.len()

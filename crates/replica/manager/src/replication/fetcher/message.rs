@@ -104,7 +104,7 @@ pub(super) const LATEST: i64 = -1;
 /// Timestamp that requests the first offset on the leader's disk (KIP-405).
 pub(super) const EARLIEST_LOCAL: i64 = -4;
 /// Timestamp that requests the first offset that is not in remote storage (KIP-1023).
-pub(super) const FIRST_UNCOPIED: i64 = -6;
+pub(super) const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// Builds a ListOffsets request for partitions with their leader epochs and timestamps.
 pub(super) fn list_offsets(

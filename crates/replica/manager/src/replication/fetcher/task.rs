@@ -56,7 +56,7 @@ pub(super) struct FetcherDriver {
     changed: Notify,
     stopped: AtomicBool,
     /// The log directory that the current task is using.
-    turn: Mutex<Arc<TaskDiskUse>>,
+    disk_use: Mutex<Arc<TaskDiskUse>>,
 }
 
 impl FetcherDriver {
@@ -80,7 +80,7 @@ impl FetcherDriver {
             link: Mutex::new(None),
             changed: Notify::new(),
             stopped: AtomicBool::new(false),
-            turn: Mutex::new(Arc::new(TaskDiskUse::new())),
+            disk_use: Mutex::new(Arc::new(TaskDiskUse::new())),
         }
     }
 
@@ -114,24 +114,24 @@ impl FetcherDriver {
     /// Spawns a new task for this fetcher.
     pub(super) fn start(self: &Arc<Self>, runtime: &Handle) {
         let task = Arc::clone(self);
-        let turn = Arc::new(TaskDiskUse::new());
-        *self.turn.lock() = Arc::clone(&turn);
-        let work = async move { task.run(&turn).await.unwrap_or_default() };
+        let disk_use = Arc::new(TaskDiskUse::new());
+        *self.disk_use.lock() = Arc::clone(&disk_use);
+        let work = async move { task.run(&disk_use).await.unwrap_or_default() };
         ottla_service::Task::start_on(runtime, "replica-fetcher", work).detach();
     }
 
     /// Spawns a replacement task if the current one is in a call to the disk of this log directory.
     pub(super) fn replace_if_in(self: &Arc<Self>, dir: usize, runtime: &Handle) {
-        if self.turn.lock().replace_if_in(dir) {
+        if self.disk_use.lock().replace_if_in(dir) {
             // The old task will not apply the rest of its response.
-            self.core.lock().interrupted(self.clock.ticks());
+            self.core.lock().on_interrupted(self.clock.ticks());
             self.start(runtime);
         }
         self.replace_appenders_in(dir, runtime);
     }
 
     /// Runs until stopped or replaced. Sends nothing before the broker is registered.
-    async fn run(self: &Arc<Self>, turn: &TaskDiskUse) -> Result<(), Replaced> {
+    async fn run(self: &Arc<Self>, disk_use: &TaskDiskUse) -> Result<(), Replaced> {
         while !self.is_stopped() {
             let Some(registry) = self.registry.upgrade() else { break };
             let link = self.link.lock().clone();
@@ -147,9 +147,9 @@ impl FetcherDriver {
                     drop(registry);
                     self.wait(until.map(|until| until.since(now))).await;
                 }
-                Step::ListOffsets(lost) => {
+                Step::ListOffsets(out_of_range) => {
                     drop(registry);
-                    self.handle_out_of_range(turn, &*link, &lost).await?;
+                    self.handle_out_of_range(disk_use, &*link, &out_of_range).await?;
                 }
                 Step::Sync(keys) => {
                     let replicas = keys.into_iter().filter_map(|key| registry.by_id(key));
@@ -162,7 +162,7 @@ impl FetcherDriver {
                 Step::Fetch(request) => {
                     let request = message::fetch(&registry, broker_epoch, &request);
                     drop(registry);
-                    self.fetch(turn, &*link, request).await?;
+                    self.fetch(disk_use, &*link, request).await?;
                     self.start_appenders(&Handle::current());
                 }
             }
@@ -219,15 +219,15 @@ impl FetcherDriver {
 
     async fn fetch(
         &self,
-        turn: &TaskDiskUse,
+        disk_use: &TaskDiskUse,
         link: &dyn LeaderConnection,
         request: FetchRequest,
     ) -> Result<(), Replaced> {
         let response = self.response(link, link.fetch(request)).await;
         let now = self.clock.ticks();
         match response {
-            None => self.core.lock().interrupted(now),
-            Some(Ok(response)) => self.apply(turn, response, now)?,
+            None => self.core.lock().on_interrupted(now),
+            Some(Ok(response)) => self.apply(disk_use, response, now)?,
             Some(Err(error)) => {
                 tracing::debug!("Fetch from leader {}: {error}", self.leader);
                 self.core.lock().request_failed(now);
@@ -245,11 +245,11 @@ impl FetcherDriver {
         let mut response = std::pin::pin!(response);
         loop {
             let now = self.clock.ticks();
-            let (at, left_out) = {
+            let (at, wants_interrupt) = {
                 let mut core = self.core.lock();
                 (core.interrupt_at(now), core.wants_interrupt())
             };
-            if self.is_stopped() || (left_out && at.is_some_and(|at| at <= now)) {
+            if self.is_stopped() || (wants_interrupt && at.is_some_and(|at| at <= now)) {
                 link.close();
                 return None;
             }
@@ -263,42 +263,43 @@ impl FetcherDriver {
 
     /// Applies a Fetch response. Records are appended by this task or queued for the [`appenders`], diverging
     /// logs are truncated together, and new log start offsets are synced.
-    fn apply(&self, turn: &TaskDiskUse, response: FetchResponse, now: Millis) -> Result<(), Replaced> {
+    fn apply(&self, disk_use: &TaskDiskUse, response: FetchResponse, now: Millis) -> Result<(), Replaced> {
         let Some(registry) = self.registry.upgrade() else { return Ok(()) };
         let error = ErrorCode(response.error_code);
-        if !self.core.lock().answered(now, error, response.session_id) {
+        if !self.core.lock().on_response(now, error, response.session_id) {
             tracing::debug!("Fetch from leader {}: {error}", self.leader);
             return Ok(());
         }
         let sizes = message::sizes(&response);
-        let held = self.memory.hold(sizes.iter().map(|(_, bytes)| bytes).sum());
-        let hands_over = self.core.lock().received(&sizes, |key| self.has_throttle(&registry, *key));
-        let mut moved = Vec::new();
+        let buffer = self.memory.hold(sizes.iter().map(|(_, bytes)| bytes).sum());
+        let use_appenders =
+            self.core.lock().record_response_sizes(&sizes, |key| self.has_throttle(&registry, *key));
+        let mut new_log_starts = Vec::new();
         let mut diverged = Vec::new();
         for fetched in message::fetched_partitions(response) {
-            let Some(append) = self.accept(&registry, fetched, &held, now) else { continue };
+            let Some(append) = self.accept(&registry, fetched, &buffer, now) else { continue };
             if append.fetched.diverging.is_some() {
                 diverged.push(append);
                 continue;
             }
-            if hands_over && append.has_only_records() {
+            if use_appenders && append.has_only_records() {
                 self.hand_over(append);
                 continue;
             }
-            self.append(turn, &append, now)?;
+            self.append(disk_use, &append, now)?;
             if append.moves_log_start()
                 && append.replica.disk_state() == DiskState::Healthy
                 && !append.replica.is_offline()
             {
-                moved.push((append.replica, append.sent.leader_epoch));
+                new_log_starts.push((append.replica, append.sent.leader_epoch));
             }
         }
-        self.truncate(turn, diverged, now)?;
+        self.truncate(disk_use, diverged, now)?;
         // The next request reports the new log start offsets. The leader relies on them, so they must be
         // durable first.
-        for (replica, epoch) in moved {
+        for (replica, epoch) in new_log_starts {
             let start = replica.view().log_start;
-            if turn.with(&replica, || replica.sync_log_start())? {
+            if disk_use.with(&replica, || replica.sync_log_start())? {
                 self.core.lock().log_start_synced(&replica.id(), epoch, start);
             } else {
                 // After the backoff, the partition is fetched again, which also retries the sync.
@@ -325,11 +326,11 @@ impl FetcherDriver {
         now: Millis,
     ) -> Option<Append> {
         let key = fetched.key;
-        let verdict = self.core.lock().check(&key, fetched.error, now);
+        let action = self.core.lock().check(&key, fetched.error, now);
         if fetched.error != ErrorCode::NONE {
             tracing::debug!("Fetch of {key:?} from leader {}: {}", self.leader, fetched.error);
         }
-        let ResponseAction::Apply(sent) = verdict else { return None };
+        let ResponseAction::Apply(sent) = action else { return None };
         let replica = registry.by_id(key)?;
         if !fetched.records.is_empty() && is_throttled(registry, &replica) {
             self.throttles.follower.record(now, fetched.records.len());
@@ -338,7 +339,7 @@ impl FetcherDriver {
     }
 
     /// Passes a partition of a response to its replica, and reports the result to the core.
-    fn append(&self, turn: &TaskDiskUse, append: &Append, now: Millis) -> Result<(), Replaced> {
+    fn append(&self, disk_use: &TaskDiskUse, append: &Append, now: Millis) -> Result<(), Replaced> {
         let Append { replica, sent, fetched, response } = append;
         let FetchedPartition { key, high_watermark, log_start, ref records, .. } = *fetched;
         if replica.disk_state() == DiskState::Stalled {
@@ -350,10 +351,10 @@ impl FetcherDriver {
         let frame = &response.frame;
         let leader = LeaderRef { node: self.leader, epoch };
         let sent = LeaderRecords { leader, offset, records, high_watermark, log_start, frame };
-        match turn.with(replica, || replica.append_as_follower(&sent))? {
+        match disk_use.with(replica, || replica.append_as_follower(&sent))? {
             Ok(position) => {
                 let mut core = self.core.lock();
-                core.progressed(&key, epoch, position);
+                core.record_progress(&key, epoch, position);
                 core.set_lag(&key, (high_watermark - position.log_end).max(0));
             }
             Err(error) => self.handle_error(replica, epoch, &error, now),
@@ -362,21 +363,26 @@ impl FetcherDriver {
     }
 
     /// Truncates the logs that diverge from the leader's, and reports the results to the core.
-    fn truncate(&self, turn: &TaskDiskUse, mut diverged: Vec<Append>, now: Millis) -> Result<(), Replaced> {
+    fn truncate(
+        &self,
+        disk_use: &TaskDiskUse,
+        mut diverged: Vec<Append>,
+        now: Millis,
+    ) -> Result<(), Replaced> {
         for stalled in diverged.extract_if(.., |one| one.replica.disk_state() == DiskState::Stalled) {
             self.core.lock().pause(&stalled.fetched.key, false, now);
         }
-        let wanted = diverged.iter().filter_map(|Append { replica, sent, fetched, .. }| {
+        let corrections = diverged.iter().filter_map(|Append { replica, sent, fetched, .. }| {
             let leader = LeaderRef { node: self.leader, epoch: sent.leader_epoch };
             Some(Correction { replica, leader, event: Event::Diverged(fetched.diverging?) })
         });
-        let results = truncation::apply(turn, wanted.collect())?;
+        let results = truncation::apply(disk_use, corrections.collect())?;
         for (Append { replica, sent, fetched, .. }, result) in diverged.iter().zip(results) {
             let epoch = sent.leader_epoch;
             match result {
                 Ok(position) => {
                     let mut core = self.core.lock();
-                    if core.truncated(&fetched.key, sent, position, now) {
+                    if core.on_truncated(&fetched.key, sent, position, now) {
                         core.set_lag(&fetched.key, (fetched.high_watermark - position.log_end).max(0));
                     }
                 }
@@ -391,7 +397,7 @@ impl FetcherDriver {
     fn handle_error(&self, replica: &Replica, epoch: LeaderEpoch, error: &FollowError, now: Millis) {
         let key = replica.id();
         match error {
-            FollowError::Offline => return self.core.lock().failed(&key),
+            FollowError::Offline => return self.core.lock().mark_failed(&key),
             // Keep the old fetch offset, because a fetch from the new log end would acknowledge the unsynced
             // records.
             FollowError::Unsynced => return self.core.lock().pause(&key, false, now),

@@ -21,21 +21,21 @@ pub(super) struct Correction<'a> {
 
 /// Applies the corrections, one log directory at a time. Returns the new positions in the order of the input.
 pub(super) fn apply(
-    turn: &TaskDiskUse,
+    disk_use: &TaskDiskUse,
     corrections: Vec<Correction<'_>>,
 ) -> Result<Vec<Result<LogPosition, FollowError>>, Replaced> {
     let mut by_dir: BTreeMap<usize, Vec<_>> = BTreeMap::new();
-    for (place, correction) in corrections.into_iter().enumerate() {
-        by_dir.entry(correction.replica.location().dir.number).or_default().push((place, correction));
+    for (index, correction) in corrections.into_iter().enumerate() {
+        by_dir.entry(correction.replica.location().dir.number).or_default().push((index, correction));
     }
     let mut results = BTreeMap::new();
     for in_dir in by_dir.into_values() {
         let first = in_dir[0].1.replica;
         let threads = first.location().dir.storage.max_threads();
-        let correct = |(place, Correction { replica, leader, event })| {
-            (place, replica.reconcile_with_leader(leader, event, &|| turn.is_replaced()))
+        let correct = |(index, Correction { replica, leader, event })| {
+            (index, replica.reconcile_with_leader(leader, event, &|| disk_use.is_replaced()))
         };
-        results.extend(turn.with(first, || block_in_place(|| in_parallel(in_dir, threads, correct)))?);
+        results.extend(disk_use.with(first, || block_in_place(|| in_parallel(in_dir, threads, correct)))?);
     }
     Ok(results.into_values().collect())
 }

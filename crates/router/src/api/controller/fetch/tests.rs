@@ -126,8 +126,8 @@ async fn returns_the_snapshot_when_offset_is_before_the_log() {
     let id = SnapshotId { end_offset: 10, epoch: 3 };
     let log = FakeLog { snapshots: vec![(id, Bytes::from_static(b"snapshot"))], ..FakeLog::new(10, &[4, 4]) };
     let (node, ..) = node(true, log);
-    node.served.leader.quorum.status();
-    let place = |offset, epoch| validate_fetch_position(&*node.served.log, offset, epoch);
+    node.context.leader.quorum.status();
+    let place = |offset, epoch| validate_fetch_position(&*node.context.log, offset, epoch);
     assert_eq!(place(0, 0), FetchValidation::Snapshot(id));
     assert_eq!(place(9, 3), FetchValidation::Snapshot(id));
     assert_eq!(place(10, 2), FetchValidation::Snapshot(id));
@@ -224,7 +224,7 @@ impl MetadataLogView for Changing {
         id: SnapshotId,
         position: u64,
         max_bytes: usize,
-    ) -> std::io::Result<Option<crate::SnapshotPiece>> {
+    ) -> std::io::Result<Option<crate::SnapshotChunk>> {
         self.0.snapshot(id, position, max_bytes)
     }
 }

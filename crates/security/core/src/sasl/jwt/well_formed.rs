@@ -11,7 +11,7 @@ use super::TokenError;
 /// Checks the types of the claims that Kafka reads. A claim that is `null` counts as absent.
 pub(super) fn check_claims(
     claims: &Map<String, Value>,
-    rules: &TokenValidationConfig,
+    config: &TokenValidationConfig,
 ) -> Result<(), TokenError> {
     let demand = |name: &str, kind: &str, fits: fn(&Value) -> bool| match claims.get(name) {
         Some(value) if !value.is_null() && !fits(value) => Err(format!("the claim {name} is not {kind}")),
@@ -23,10 +23,10 @@ pub(super) fn check_claims(
     for name in ["exp", "nbf", "iat"] {
         demand(name, "a number", Value::is_number)?;
     }
-    if !rules.audiences.is_empty() {
+    if !config.audiences.is_empty() {
         demand("aud", "a string or a list of strings", is_audience)?;
     }
-    Ok(demand(&rules.scope_claim, "made of distinct, non-empty strings", is_scope)?)
+    Ok(demand(&config.scope_claim, "made of distinct, non-empty strings", is_scope)?)
 }
 
 fn is_audience(value: &Value) -> bool {

@@ -56,11 +56,11 @@ impl Server {
     pub(crate) fn step(
         &mut self,
         token: &[u8],
-        rules: &SaslMechanismConfig,
-        around: &SaslContext<'_>,
+        config: &SaslMechanismConfig,
+        sasl_context: &SaslContext<'_>,
     ) -> Result<Step, Refusal> {
         match self.proof.take() {
-            None => self.first(token, rules, around),
+            None => self.first(token, config, sasl_context),
             Some(proof) => proof.check(self.hash, token),
         }
     }
@@ -70,8 +70,8 @@ impl Server {
     fn first(
         &mut self,
         token: &[u8],
-        rules: &SaslMechanismConfig,
-        around: &SaslContext<'_>,
+        config: &SaslMechanismConfig,
+        sasl_context: &SaslContext<'_>,
     ) -> Result<Step, Refusal> {
         let message = ClientFirst::parse(token)
             .ok_or_else(|| Refusal::LogOnly("Invalid SCRAM client first message format".into()))?;
@@ -85,13 +85,13 @@ impl Server {
             return Err(Refusal::Public(text.into()));
         }
         // Compute a decoy for known users too, so that timing does not reveal which users exist.
-        let decoy = Arc::new(decoy(self.hash, user, around.image));
+        let decoy = Arc::new(decoy(self.hash, user, sasl_context.image));
         let known = match message.is_token {
-            true => of_token(self.hash, user, around, &decoy),
+            true => of_token(self.hash, user, sasl_context, &decoy),
             // Both lookups always run, for the same reason.
             false => {
-                let node = black_box(of_node(self.hash, user, rules, around.image, &decoy));
-                of_user(self.hash, user, around.image, &decoy).or(node)
+                let node = black_box(of_node(self.hash, user, config, sasl_context.image, &decoy));
+                of_user(self.hash, user, sasl_context.image, &decoy).or(node)
             }
         };
         let (credential, identity) = match known {
@@ -99,11 +99,11 @@ impl Server {
             None => (decoy, None),
         };
         let client_nonce = message.nonce.to_owned();
-        let nonce = format!("{client_nonce}{}", random_text(&around.random));
-        let answer = ServerFirst::write(&nonce, &credential.salt, credential.iterations);
-        let messages = format!("{},{answer}", message.bare);
+        let nonce = format!("{client_nonce}{}", random_text(&sasl_context.random));
+        let server_first = ServerFirst::write(&nonce, &credential.salt, credential.iterations);
+        let messages = format!("{},{server_first}", message.bare);
         self.proof = Some(ExpectedProof { credential, identity, client_nonce, nonce, messages });
-        Ok(Step::Challenge(answer.into_bytes()))
+        Ok(Step::Challenge(server_first.into_bytes()))
     }
 }
 
@@ -119,23 +119,23 @@ impl ExpectedProof {
 
     /// Verifies the proof in the client's last message, and responds with the server's signature.
     fn check(self, hash: Hash, token: &[u8]) -> Result<Step, Refusal> {
-        let hidden = |text: &str| Refusal::LogOnly(text.into());
+        let log_only = |text: &str| Refusal::LogOnly(text.into());
         let message =
-            ClientFinal::parse(token).ok_or_else(|| hidden("Invalid SCRAM client final message format"))?;
+            ClientFinal::parse(token).ok_or_else(|| log_only("Invalid SCRAM client final message format"))?;
         if !self.has_nonce(message.nonce) {
-            return Err(hidden("Invalid client nonce in the final client message."));
+            return Err(log_only("Invalid client nonce in the final client message."));
         }
-        let covered = format!("{},{}", self.messages, message.without_proof);
-        let signature = hash.hmac(&self.credential.stored_key, covered.as_bytes());
+        let auth_message = format!("{},{}", self.messages, message.without_proof);
+        let signature = hash.hmac(&self.credential.stored_key, auth_message.as_bytes());
         // `zip` truncates a proof that is too long, so the length is compared separately below.
         let client_key: Vec<u8> = message.proof.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
         let is_right = bool::from(hash.digest(&client_key).ct_eq(&self.credential.stored_key))
             && message.proof.len() == signature.len();
         let identity = match self.identity {
             Some(identity) if is_right => identity,
-            _ => return Err(hidden("Invalid client credentials")),
+            _ => return Err(log_only("Invalid client credentials")),
         };
-        let signature = hash.hmac(&self.credential.server_key, covered.as_bytes());
+        let signature = hash.hmac(&self.credential.server_key, auth_message.as_bytes());
         Ok(Step::Done(format!("v={}", BASE64_STANDARD.encode(signature)).into_bytes(), identity))
     }
 }
@@ -155,13 +155,18 @@ fn of_user(hash: Hash, user: &str, image: &Image, decoy: &Credential) -> Option<
 
 /// Returns the credential of a delegation token and the identity of its owner (KIP-48). The session ends when
 /// the token expires.
-fn of_token(hash: Hash, id: &str, around: &SaslContext<'_>, decoy: &Credential) -> Option<KnownCredential> {
-    let secret = around.token_secret?;
-    let record = around.image.security.tokens.get(id)?;
-    if token::has_expired(record, around.wall) {
+fn of_token(
+    hash: Hash,
+    id: &str,
+    sasl_context: &SaslContext<'_>,
+    decoy: &Credential,
+) -> Option<KnownCredential> {
+    let secret = sasl_context.token_secret?;
+    let record = sasl_context.image.security.tokens.get(id)?;
+    if token::has_expired(record, sasl_context.wall) {
         return None;
     }
-    let credential = around.token_credentials.get(hash, (secret, id), decoy, around.image);
+    let credential = sasl_context.token_credentials.get(hash, (secret, id), decoy, sasl_context.image);
     let mut principal = token::principal(&record.owner);
     principal.has_token = true;
     Some((credential, Identity { principal, expires: Some(Millis(record.expiration_timestamp)) }))
@@ -173,12 +178,12 @@ fn of_token(hash: Hash, id: &str, around: &SaslContext<'_>, decoy: &Credential) 
 fn of_node(
     hash: Hash,
     user: &str,
-    rules: &SaslMechanismConfig,
+    config: &SaslMechanismConfig,
     image: &Image,
     decoy: &Credential,
 ) -> Option<KnownCredential> {
     let is_new = image.feature_level(METADATA_VERSION) == 0;
-    let password = if is_new { rules.users.get(user)? } else { return None };
+    let password = if is_new { config.users.get(user)? } else { return None };
     let credential = Credential::of_password(hash, &password.0, &decoy.salt, decoy.iterations);
     Some((Arc::new(credential), Identity::user(user)))
 }
@@ -192,9 +197,9 @@ fn of_node(
 fn decoy(hash: Hash, user: &str, image: &Image) -> Credential {
     let sample = || image.security.scram.values().take(SAMPLE);
     let dirs = image.brokers.values().next().into_iter().flat_map(|broker| &broker.log_dirs);
-    let mut hidden: Vec<u8> = dirs.flat_map(|id| id.into_bytes()).collect();
-    hidden.extend(sample().flat_map(|record| record.server_key.iter().copied()));
-    let secret = hash.hmac(&hash.digest(&hidden), user.as_bytes());
+    let mut key_material: Vec<u8> = dirs.flat_map(|id| id.into_bytes()).collect();
+    key_material.extend(sample().flat_map(|record| record.server_key.iter().copied()));
+    let secret = hash.hmac(&hash.digest(&key_material), user.as_bytes());
     let same: Vec<_> = sample().filter(|record| record.mechanism == hash.id()).collect();
     let chosen = same.get(usize::from(u16::from_be_bytes([secret[0], secret[1]])) % same.len().max(1));
     let iterations = chosen.map_or(MIN_ITERATIONS, |record| record.iterations);
@@ -308,9 +313,9 @@ mod tests {
         let token = DelegationTokenRecord::default().with_token_id("id".into()).with_owner("User:ann".into());
         let mut image = Image::new();
         image.apply(&MetadataEntry::at_level(token, i16::MAX));
-        let around = SaslContext::of(&image);
+        let sasl_context = SaslContext::of(&image);
         let decoy = decoy(Hash::Sha256, "id", &image);
-        let authenticate = || of_token(Hash::Sha256, "id", &around, &decoy).expect("a valid token").0;
+        let authenticate = || of_token(Hash::Sha256, "id", &sasl_context, &decoy).expect("a valid token").0;
         assert!(Arc::ptr_eq(&authenticate(), &authenticate()));
     }
 }

@@ -18,7 +18,7 @@ const PER_TOKEN: usize = 2;
 /// iterations, so all connections that authenticate with the same token share it.
 #[derive(Debug)]
 pub struct TokenCredentials {
-    all: Mutex<BTreeMap<(String, i8), Arc<Credential>>>,
+    cache: Mutex<BTreeMap<(String, i8), Arc<Credential>>>,
     block_in_place: fn(&mut dyn FnMut()),
 }
 
@@ -32,27 +32,29 @@ impl TokenCredentials {
     /// `block_in_place` is given the key derivation, which takes milliseconds, and should run it without
     /// delaying other clients.
     pub fn new(block_in_place: fn(&mut dyn FnMut())) -> Self {
-        Self { all: Mutex::default(), block_in_place }
+        Self { cache: Mutex::default(), block_in_place }
     }
 
-    /// Returns the credential of a token, with the salt and the iteration count of `form`. All calls must
+    /// Returns the credential of a token, with the salt and the iteration count of `template`. All calls must
     /// pass the same secret.
     pub(super) fn get(
         &self,
         hash: Hash,
         (secret, id): (&str, &str),
-        form: &Credential,
+        template: &Credential,
         image: &Image,
     ) -> Arc<Credential> {
         let key = (id.to_owned(), hash.id());
-        let fits = |known: &&Arc<Credential>| known.salt == form.salt && known.iterations == form.iterations;
-        if let Some(known) = self.lock().get(&key).filter(fits) {
-            return known.clone();
+        let fits = |cached: &&Arc<Credential>| {
+            cached.salt == template.salt && cached.iterations == template.iterations
+        };
+        if let Some(cached) = self.lock().get(&key).filter(fits) {
+            return cached.clone();
         }
         let password = token::password(secret, id);
         let mut credential = None;
         (self.block_in_place)(&mut || {
-            credential = Some(Credential::of_password(hash, &password, &form.salt, form.iterations));
+            credential = Some(Credential::of_password(hash, &password, &template.salt, template.iterations));
         });
         let credential = Arc::new(credential.expect("the calculation has run"));
         let mut all = self.lock();
@@ -65,7 +67,7 @@ impl TokenCredentials {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, i8), Arc<Credential>>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -62,7 +62,7 @@ proptest! {
         let mut now = 1000;
         for (steps, keys, wait) in &rounds {
             steps.iter().for_each(|step| apply(&mut log, step));
-            log.table.high_watermark_moved(log.end);
+            log.table.on_high_watermark_moved(log.end);
             let stable = log.table.first_unstable().unwrap_or(log.end);
             let all = log.committed();
             let last: Vec<_> = (1..4).map(|id| last_header_of(&log.batches, id)).collect();

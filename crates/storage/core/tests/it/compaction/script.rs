@@ -78,7 +78,7 @@ impl Runner for Script {
                 let now = number("now", 0)?;
                 let keys = number("keys", 100)?;
                 let end = number("end", log.end)?;
-                log.table.high_watermark_moved(log.end);
+                log.table.on_high_watermark_moved(log.end);
                 let end = log.table.first_unstable().unwrap_or(log.end).min(end);
                 *cleaned_to = log.clean((*cleaned_to, end), usize::try_from(keys)?, now);
                 args.reject_next()?;

@@ -21,7 +21,7 @@ impl IoThrottle for NoPauses {
         1 << 20
     }
 
-    fn transferred(&self, _: usize) -> Result<(), StorageError> {
+    fn on_transferred(&self, _: usize) -> Result<(), StorageError> {
         Ok(())
     }
 }

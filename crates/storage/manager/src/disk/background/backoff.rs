@@ -83,12 +83,12 @@ impl ThrottleState {
     }
 
     /// Records a sync that a client has waited for, and that ends at `now`.
-    pub(super) fn synced(&mut self, took: Duration, now: Duration) {
+    pub(super) fn record_sync(&mut self, took: Duration, now: Duration) {
         self.last_sync = Some(now);
         if self.overlaps(took, now) {
             // The factor 1.5 allows for normal variation. If the usual duration is still unknown, the whole
             // sync counts as a delay, which causes a pause in which it can be measured.
-            self.delayed(took.saturating_sub(self.usual_sync.unwrap_or_default() * 3 / 2), now);
+            self.record_delay(took.saturating_sub(self.usual_sync.unwrap_or_default() * 3 / 2), now);
         } else {
             // Cap the sample, so that a single disk stall does not make later delays look normal.
             let average = |usual: Duration| (usual * 7 + took.min(usual * 2)) / 8;
@@ -97,20 +97,20 @@ impl ThrottleState {
     }
 
     /// Records an append that ends at `now`.
-    pub(super) fn appended(&mut self, took: Duration, now: Duration) {
+    pub(super) fn record_append(&mut self, took: Duration, now: Duration) {
         if self.overlaps(took, now) {
-            self.delayed(took.saturating_sub(SLOW_APPEND), now);
+            self.record_delay(took.saturating_sub(SLOW_APPEND), now);
         }
     }
 
     /// Records that a backlog read has missed the page cache.
-    pub(super) fn read_from_disk(&mut self, now: Duration) {
+    pub(super) fn record_disk_read(&mut self, now: Duration) {
         self.last_disk_read = Some(now);
     }
 
     /// True if, recently, a backlog read went to the disk and background work delayed foreground traffic.
     pub(super) fn is_delaying(&self, now: Duration) -> bool {
-        is_lately(self.last_delay, now) && is_lately(self.last_disk_read, now)
+        is_recent(self.last_delay, now) && is_recent(self.last_disk_read, now)
     }
 
     /// Returns the size in bytes of a transfer that takes about as long as a sync. `None` if no client has
@@ -118,7 +118,7 @@ impl ThrottleState {
     pub(super) fn step_bytes(&self, now: Duration) -> Option<usize> {
         let bytes = self.usual_sync.map_or(u128::MAX, |usual| usual.as_micros() * STEP_PER_MICRO);
         let bytes = usize::try_from(bytes).unwrap_or(MAX_STEP).clamp(MIN_STEP, MAX_STEP);
-        is_lately(self.last_sync, now).then(|| 1 << bytes.ilog2())
+        is_recent(self.last_sync, now).then(|| 1 << bytes.ilog2())
     }
 
     pub(super) fn total(&self) -> Duration {
@@ -131,7 +131,7 @@ impl ThrottleState {
     }
 
     /// Blames background work for a delay of foreground traffic, which adds to the pause that it owes.
-    fn delayed(&mut self, delay: Duration, now: Duration) {
+    fn record_delay(&mut self, delay: Duration, now: Duration) {
         if delay.is_zero() {
             return;
         }
@@ -142,7 +142,7 @@ impl ThrottleState {
     }
 }
 
-fn is_lately(time: Option<Duration>, now: Duration) -> bool {
+fn is_recent(time: Option<Duration>, now: Duration) -> bool {
     time.is_some_and(|time| now.saturating_sub(time) < LATELY)
 }
 
@@ -157,7 +157,7 @@ mod tests {
     /// Returns the state of a disk whose syncs take `usual`. The last one has ended at one second.
     fn with_syncs_of(usual: Duration) -> ThrottleState {
         let mut state = ThrottleState::default();
-        state.synced(usual, ms(1000));
+        state.record_sync(usual, ms(1000));
         state
     }
 
@@ -171,7 +171,7 @@ mod tests {
     /// pause.
     fn transfer(state: &mut ThrottleState, at: Duration, sync: Duration) -> Duration {
         state.begin(at);
-        state.synced(sync, at + ms(10));
+        state.record_sync(sync, at + ms(10));
         end_and_pause(state, at + ms(10))
     }
 
@@ -196,13 +196,13 @@ mod tests {
         let mut state = with_syncs_of(ms(4));
         let mut now = ms(2000);
         now += ms(10) + transfer(&mut state, now, ms(60_000));
-        state.read_from_disk(now);
+        state.record_disk_read(now);
         assert!(state.is_delaying(now));
         for _ in 0..100 {
             now += ms(10) + transfer(&mut state, now, ms(4));
         }
         assert_eq!(state.total(), MAX_PAUSE);
-        state.read_from_disk(now);
+        state.record_disk_read(now);
         assert!(!state.is_delaying(now));
     }
 
@@ -210,7 +210,7 @@ mod tests {
     fn lets_concurrent_transfers_pause_one_after_the_other() {
         let mut state = with_syncs_of(ms(4));
         (0..3).for_each(|_| state.begin(ms(2000)));
-        state.synced(ms(400), ms(2005));
+        state.record_sync(ms(400), ms(2005));
         let resumes = [2010, 2020, 2030].map(|now| ms(now) + end_and_pause(&mut state, ms(now)));
         assert_eq!(resumes, [2040, 2070, 2100].map(ms));
     }
@@ -220,7 +220,7 @@ mod tests {
         let mut state = with_syncs_of(ms(4));
         for at in (2000..3000).step_by(10) {
             state.begin(ms(at));
-            state.synced(ms(900), ms(at + 10));
+            state.record_sync(ms(900), ms(at + 10));
             assert_eq!(state.end(ms(at + 10)), ms(10));
         }
         assert_eq!(transfer(&mut state, ms(3000), ms(900)), ms(30));
@@ -231,15 +231,15 @@ mod tests {
     fn counts_concurrent_delays_once() {
         let mut state = with_syncs_of(ms(4));
         state.begin(ms(2000));
-        (0..50).for_each(|_| state.synced(ms(10), ms(2100)));
+        (0..50).for_each(|_| state.record_sync(ms(10), ms(2100)));
         assert_eq!(end_and_pause(&mut state, ms(2100)), ms(12));
     }
 
     #[test]
     fn owes_nothing_for_calls_that_no_transfer_overlaps() {
         let mut state = with_syncs_of(ms(4));
-        state.synced(ms(500), ms(1600));
-        state.appended(ms(500), ms(1600));
+        state.record_sync(ms(500), ms(1600));
+        state.record_append(ms(500), ms(1600));
         assert_eq!(transfer(&mut state, ms(2000), ms(4)), ms(0));
         assert!(transfer(&mut state, ms(3000), ms(10)) > ms(0), "the stall has not become usual");
     }
@@ -249,7 +249,7 @@ mod tests {
         let mut state = ThrottleState::default();
         state.begin(ms(1000));
         assert_eq!(end_and_pause(&mut state, ms(1010)), ms(0));
-        state.appended(ms(15), ms(1020));
+        state.record_append(ms(15), ms(1020));
         state.begin(ms(1020));
         assert_eq!(end_and_pause(&mut state, ms(1030)), ms(15));
     }

@@ -62,7 +62,7 @@ impl LogReader {
         must_advance: bool,
     ) -> Result<Option<VerifiedRange>, StorageError> {
         let verify = |bytes| {
-            self.verified(view, bytes)?
+            self.verify_range(view, bytes)?
                 .map_err(|corruption| self.unreadable(corruption.segment, corruption.bytes.start))
         };
         let start = wanted.start;
@@ -74,9 +74,9 @@ impl LogReader {
         }
         // While backlog reads are delaying current traffic, keep them short, because a long one would occupy
         // the disk without a pause.
-        let most = if shared.background.is_delaying() { MIN_READ } else { usize::MAX };
+        let max_limit = if shared.background.is_delaying() { MIN_READ } else { usize::MAX };
         let len = usize::try_from(wanted.end - start).unwrap_or(usize::MAX);
-        let Some(lease) = shared.read_ahead.lease(len, most, must_advance, now) else { return Ok(None) };
+        let Some(lease) = shared.read_ahead.lease(len, max_limit, must_advance, now) else { return Ok(None) };
         let granted = self.whole_blocks(view, start..start + lease.bytes() as u64, bound)?;
         let read_before = bytes_from_disk();
         let transfer = shared.background.begin();
@@ -87,7 +87,7 @@ impl LogReader {
         let busy = transfer.end();
         let used_disk = read_before.is_none() || read_before != bytes_from_disk();
         if used_disk {
-            shared.background.read_from_disk();
+            shared.background.record_disk_read();
         }
         Ok(Some(VerifiedRange {
             view,

@@ -63,7 +63,7 @@ impl LogReader {
     ) -> Result<LogSlice, ReadError> {
         let args = ReadArgs { from, max_bytes, upper_bound, at_least_one_batch };
         loop {
-            let truncations = {
+            let generation = {
                 let state = self.state.read();
                 if from < state.log_start || from > state.log_end {
                     let log_start = state.log_start;
@@ -81,7 +81,7 @@ impl LogReader {
             let result = self.read_files(&args);
             // Retry if the log's files changed during the read, because a truncation may have removed the
             // file.
-            if self.state.read().file_generation == truncations {
+            if self.state.read().file_generation == generation {
                 return Ok(result?);
             }
         }
@@ -109,13 +109,13 @@ impl LogReader {
     /// [`StorageError`] if the disk fails or the batch is corrupt.
     pub fn header_at(&self, offset: Offset) -> Result<Option<BatchHeader>, StorageError> {
         let find = || {
-            let Some(found) = self.locate(offset)? else { return Ok(None) };
-            self.walk(&found.view, (found.position, offset), |_, _, header| Ok(Some(header)))
+            let Some(location) = self.locate(offset)? else { return Ok(None) };
+            self.walk(&location.view, (location.position, offset), |_, _, header| Ok(Some(header)))
         };
         loop {
-            let truncations = self.state.read().file_generation;
+            let generation = self.state.read().file_generation;
             let result = find();
-            if self.state.read().file_generation == truncations {
+            if self.state.read().file_generation == generation {
                 return result;
             }
         }
@@ -129,7 +129,7 @@ impl LogReader {
         }
         let first = state.tail.partition_point(|batch| batch.next <= args.from);
         if let Some(batch) = state.tail.get(first) {
-            self.shared.tail.demand.read_at(batch.append_position);
+            self.shared.tail.sizer.record_hit(batch.append_position);
         }
         let mut slice = LogSlice::default();
         let mut count = 0;
@@ -150,44 +150,44 @@ impl LogReader {
         let Some(SliceChunk::Memory(last)) = slice.parts.last_mut() else { return Some(slice) };
         // Keep the buffers counted until the response is dropped, including the one into which small batches
         // were joined.
-        let loans = &self.shared.tail.loans;
-        let joined = (count > UNJOINED_BATCHES).then(|| loans.count(slice.bytes));
+        let accounting = &self.shared.tail.accounting;
+        let joined = (count > UNJOINED_BATCHES).then(|| accounting.count(slice.bytes));
         let buffers = state.tail.range(first..first + count).flat_map(|batch| &batch.buffers);
-        loans.lend(last, buffers.flatten().chain(&joined)).then_some(slice)
+        accounting.attach_guards(last, buffers.flatten().chain(&joined)).then_some(slice)
     }
 
     /// Reads from the file of one segment. The caller must retry if the log's files change meanwhile.
     fn read_files(&self, args: &ReadArgs) -> Result<LogSlice, StorageError> {
-        let Some(found) = self.locate(args.from)? else { return Ok(LogSlice::default()) };
-        if found.offset >= args.upper_bound {
+        let Some(location) = self.locate(args.from)? else { return Ok(LogSlice::default()) };
+        if location.offset >= args.upper_bound {
             return Ok(LogSlice::default());
         }
-        self.record_cache_miss(&found);
+        self.record_cache_miss(&location);
         if args.max_bytes == 0 && !args.at_least_one_batch {
             return Ok(LogSlice::default());
         }
-        let wanted = found.position..found.position.saturating_add(args.max_bytes.max(1) as u64);
-        let loaded = self.load(&found.view, wanted, args.upper_bound, args.at_least_one_batch)?;
+        let wanted = location.position..location.position.saturating_add(args.max_bytes.max(1) as u64);
+        let loaded = self.load(&location.view, wanted, args.upper_bound, args.at_least_one_batch)?;
         let Some(VerifiedRange { view, backlog }) = loaded else { return Ok(LogSlice::default()) };
-        let found = BatchLocation { view, ..found };
-        let file = self.open_segment(&found.view.handle)?;
-        let end = if args.upper_bound >= found.view.end {
-            found.view.size
+        let location = BatchLocation { view, ..location };
+        let file = self.open_segment(&location.view.handle)?;
+        let end = if args.upper_bound >= location.view.end {
+            location.view.size
         } else {
-            self.end_before(&found.view, &file, found.position, args.upper_bound)?
+            self.end_before(&location.view, &file, location.position, args.upper_bound)?
         };
-        let available = end - found.position;
+        let available = end - location.position;
         let (len, end_offset) = if available <= args.max_bytes as u64 {
-            (available, args.upper_bound.min(found.view.end))
+            (available, args.upper_bound.min(location.view.end))
         } else {
-            self.cut_to(&found, &file, args, end)?
+            self.cut_to(&location, &file, args, end)?
         };
         let mut slice = LogSlice::default();
         if let Some(len) = usize::try_from(len).ok().filter(|&len| len > 0) {
             slice.bytes = len;
-            slice.first_batch_offset = found.offset;
+            slice.first_batch_offset = location.offset;
             slice.end = end_offset;
-            slice.parts.push(SliceChunk::File { file, offset: found.position, len });
+            slice.parts.push(SliceChunk::File { file, offset: location.position, len });
             slice.backlog = backlog;
         }
         Ok(slice)
@@ -195,35 +195,37 @@ impl LogReader {
 
     /// Counts a read from the active segment's file as a cache miss, because a larger tail cache could have
     /// served it.
-    fn record_cache_miss(&self, found: &BatchLocation) {
+    fn record_cache_miss(&self, location: &BatchLocation) {
         let state = self.state.read();
-        if Arc::ptr_eq(&state.active().handle, &found.view.handle) {
-            self.shared.tail.demand.missed(state.active().size.saturating_sub(found.position));
+        if Arc::ptr_eq(&state.active().handle, &location.view.handle) {
+            self.shared.tail.sizer.record_miss(state.active().size.saturating_sub(location.position));
         }
     }
 
-    /// Returns the size of the whole batches from `found` on that fit into `max_bytes`, and the offset after
-    /// them. Ends at an index entry if there is one, so that the next read begins without a search.
+    /// Returns the size of the whole batches from `location` on that fit into `max_bytes`, and the offset
+    /// after them. Ends at an index entry if there is one, so that the next read begins without a search.
     fn cut_to(
         &self,
-        found: &BatchLocation,
+        location: &BatchLocation,
         file: &File,
         args: &ReadArgs,
         end: u64,
     ) -> Result<(u64, Offset), StorageError> {
-        let last = (found.position + args.max_bytes as u64).min(end);
-        if let Some(entry) = self.with_index(&found.view, |index| index.cut(found.position, last))? {
-            let next_batch = found.view.handle.base + i64::from(entry.relative);
-            return Ok((u64::from(entry.position) - found.position, next_batch));
+        let last = (location.position + args.max_bytes as u64).min(end);
+        if let Some(entry) =
+            self.with_index(&location.view, |index| index.last_entry_between(location.position, last))?
+        {
+            let next_batch = location.view.handle.base + i64::from(entry.relative);
+            return Ok((u64::from(entry.position) - location.position, next_batch));
         }
         let mut window = Vec::new();
         let mut scanner = Scanner::new(file, end, HEADER_WINDOW, &mut window);
-        let mut at = found.position;
-        let mut end_offset = found.offset;
-        while let Some(header) = self.header(&mut scanner, &found.view, at)? {
+        let mut at = location.position;
+        let mut end_offset = location.offset;
+        while let Some(header) = self.header(&mut scanner, &location.view, at)? {
             let next = at + header.size_in_bytes() as u64;
             if next > last {
-                if at == found.position && args.at_least_one_batch {
+                if at == location.position && args.at_least_one_batch {
                     at = next;
                     end_offset = header.next_offset();
                 }
@@ -232,7 +234,7 @@ impl LogReader {
             at = next;
             end_offset = header.next_offset();
         }
-        Ok((at - found.position, end_offset))
+        Ok((at - location.position, end_offset))
     }
 
     /// Returns the end position of the last batch that ends at or before `bound`. The search begins at
@@ -259,15 +261,15 @@ impl LogReader {
 
     /// Returns the first batch that ends after `offset`.
     fn locate(&self, offset: Offset) -> Result<Option<BatchLocation>, StorageError> {
-        let mut place = self.state.read().segment_of(offset);
+        let mut segment_index = self.state.read().segment_of(offset);
         loop {
-            let Some(view) = self.state.read().view(place) else { return Ok(None) };
+            let Some(view) = self.state.read().view(segment_index) else { return Ok(None) };
             if view.size > 0
-                && let Some(found) = self.locate_in(&view, offset)?
+                && let Some(location) = self.locate_in(&view, offset)?
             {
-                return Ok(Some(found));
+                return Ok(Some(location));
             }
-            place += 1;
+            segment_index += 1;
         }
     }
 
@@ -279,8 +281,8 @@ impl LogReader {
             return Ok(Some(BatchLocation { view: view.clone(), position: start, offset }));
         }
         self.walk(view, (start, offset), |_, position, header| {
-            let found = || BatchLocation { view: view.clone(), position, offset: header.base_offset };
-            Ok((header.next_offset() > offset).then(found))
+            let location = || BatchLocation { view: view.clone(), position, offset: header.base_offset };
+            Ok((header.next_offset() > offset).then(location))
         })
     }
 

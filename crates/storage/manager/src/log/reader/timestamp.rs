@@ -25,14 +25,14 @@ impl LogReader {
     pub fn find_by_timestamp(
         &self,
         timestamp: i64,
-        room: &mut ReserveMemory<'_>,
+        reserve_memory: &mut ReserveMemory<'_>,
     ) -> Result<Option<TimestampHit>, StorageError> {
         self.retrying(|| {
             let log_start = self.log_start();
             for view in self.views() {
                 if view.max_timestamp >= timestamp
                     && view.end > log_start
-                    && let Some(hit) = self.search(&view, timestamp, log_start, room)?
+                    && let Some(hit) = self.search(&view, timestamp, log_start, reserve_memory)?
                 {
                     return Ok(Some(hit));
                 }
@@ -46,28 +46,33 @@ impl LogReader {
     ///
     /// # Errors
     /// Same as [`LogReader::find_by_timestamp`].
-    pub fn max_timestamp(&self, room: &mut ReserveMemory<'_>) -> Result<Option<TimestampHit>, StorageError> {
+    pub fn max_timestamp(
+        &self,
+        reserve_memory: &mut ReserveMemory<'_>,
+    ) -> Result<Option<TimestampHit>, StorageError> {
         let max = self.views().iter().map(|view| view.max_timestamp).max().unwrap_or(NO_TIMESTAMP);
-        let find = |max, room: &mut ReserveMemory<'_>| {
-            if max == NO_TIMESTAMP { Ok(None) } else { self.find_by_timestamp(max, room) }
+        let find = |max, reserve_memory: &mut ReserveMemory<'_>| {
+            if max == NO_TIMESTAMP { Ok(None) } else { self.find_by_timestamp(max, reserve_memory) }
         };
-        match find(max, room)? {
+        match find(max, reserve_memory)? {
             // The record with a segment's greatest timestamp may be below the log start.
-            None if max != NO_TIMESTAMP => find(self.retrying(|| self.max_after_log_start(room))?, room),
+            None if max != NO_TIMESTAMP => {
+                find(self.retrying(|| self.max_after_log_start(reserve_memory))?, reserve_memory)
+            }
             hit => Ok(hit),
         }
     }
 
     /// Returns the greatest timestamp at or after the log start. Reads only the segment that contains the log
     /// start.
-    fn max_after_log_start(&self, room: &mut ReserveMemory<'_>) -> Result<i64, StorageError> {
+    fn max_after_log_start(&self, reserve_memory: &mut ReserveMemory<'_>) -> Result<i64, StorageError> {
         let log_start = self.log_start();
         let mut max = NO_TIMESTAMP;
         for view in self.views().iter().rev().filter(|view| view.end > log_start) {
             if view.handle.base >= log_start {
                 max = max.max(view.max_timestamp);
             } else if view.max_timestamp > max {
-                max = max.max(self.max_in(view, log_start, room)?);
+                max = max.max(self.max_in(view, log_start, reserve_memory)?);
             }
         }
         Ok(max)
@@ -78,7 +83,7 @@ impl LogReader {
         &self,
         view: &SegmentView,
         log_start: Offset,
-        room: &mut ReserveMemory<'_>,
+        reserve_memory: &mut ReserveMemory<'_>,
     ) -> Result<i64, StorageError> {
         let start = self.start_for(view, log_start)?.map_or(0, |(position, _)| position);
         let mut max = NO_TIMESTAMP;
@@ -86,12 +91,17 @@ impl LogReader {
             if header.next_offset() <= log_start {
                 return Ok(None);
             }
-            if (header.base_offset >= log_start && header.records_count > 0) || !may_read(&header, room) {
+            if (header.base_offset >= log_start && header.records_count > 0)
+                || !may_read(&header, reserve_memory)
+            {
                 max = max.max(header.max_timestamp);
             } else {
                 let batch = self.batch(scanner, view, at, header)?;
-                max = max
-                    .max(batch.max_timestamp_from(log_start, room).map_err(|_| self.bad_record(view, at))?);
+                max = max.max(
+                    batch
+                        .max_timestamp_from(log_start, reserve_memory)
+                        .map_err(|_| self.bad_record(view, at))?,
+                );
             }
             Ok(None::<()>)
         })?;
@@ -109,9 +119,9 @@ impl LogReader {
         mut walk: impl FnMut() -> Result<R, StorageError>,
     ) -> Result<R, StorageError> {
         loop {
-            let truncations = self.state.read().file_generation;
+            let generation = self.state.read().file_generation;
             let result = walk();
-            if self.state.read().file_generation == truncations {
+            if self.state.read().file_generation == generation {
                 return result;
             }
         }
@@ -123,7 +133,7 @@ impl LogReader {
         view: &SegmentView,
         timestamp: i64,
         log_start: Offset,
-        room: &mut ReserveMemory<'_>,
+        reserve_memory: &mut ReserveMemory<'_>,
     ) -> Result<Option<TimestampHit>, StorageError> {
         let entry = self.with_index(view, |index| index.before_time(timestamp))?;
         let start = entry.map_or(0, |entry| u64::from(entry.position));
@@ -131,9 +141,9 @@ impl LogReader {
             if header.max_timestamp < timestamp || header.next_offset() <= log_start {
                 return Ok(None);
             }
-            let found = if may_read(&header, room) {
+            let found = if may_read(&header, reserve_memory) {
                 let batch = self.batch(scanner, view, at, header)?;
-                batch.first_at(timestamp, log_start, room).map_err(|_| self.bad_record(view, at))?
+                batch.first_at(timestamp, log_start, reserve_memory).map_err(|_| self.bad_record(view, at))?
             } else {
                 Some(header.approximate_first_at(log_start))
             };
@@ -143,8 +153,8 @@ impl LogReader {
     }
 }
 
-/// True if a search may load this batch into memory. A large batch needs permission from `room`, while a
-/// small one takes no more memory than its verification did.
-fn may_read(header: &BatchHeader, room: &mut ReserveMemory<'_>) -> bool {
-    header.size_in_bytes() <= CHECKSUM_WINDOW || room(header.size_in_bytes())
+/// True if a search may load this batch into memory. A large batch needs permission from `reserve_memory`,
+/// while a small one takes no more memory than its verification did.
+fn may_read(header: &BatchHeader, reserve_memory: &mut ReserveMemory<'_>) -> bool {
+    header.size_in_bytes() <= CHECKSUM_WINDOW || reserve_memory(header.size_in_bytes())
 }

@@ -56,7 +56,7 @@ impl LogReader {
     /// Verifies the blocks that overlap `bytes`, which must begin with a batch. Returns a view of the segment
     /// that ends after these blocks, or at the first corrupt batch. The inner error is returned if the range
     /// begins with a corrupt batch.
-    pub(crate) fn verified(
+    pub(crate) fn verify_range(
         &self,
         view: &SegmentView,
         bytes: Range<u64>,
@@ -96,8 +96,8 @@ impl LogReader {
     ) -> Result<Option<T>, StorageError> {
         let mut window = Vec::new();
         while at < view.size {
-            let whole = match self.verified(view, at..at + 1)? {
-                Ok(whole) => whole,
+            let verified_view = match self.verify_range(view, at..at + 1)? {
+                Ok(verified_view) => verified_view,
                 Err(corruption) if corruption.offsets.end <= from => {
                     at = corruption.bytes.end;
                     continue;
@@ -105,7 +105,7 @@ impl LogReader {
                 Err(_) => return Err(self.unreadable(view.handle.base, at)),
             };
             let file = self.open_segment(&view.handle)?;
-            let mut scanner = Scanner::new(&file, whole.size, HEADER_WINDOW, &mut window);
+            let mut scanner = Scanner::new(&file, verified_view.size, HEADER_WINDOW, &mut window);
             while let Some(header) = self.header(&mut scanner, view, at)? {
                 if let Some(found) = visit(&mut scanner, at, header)? {
                     return Ok(Some(found));
@@ -175,13 +175,13 @@ impl LogReader {
             {
                 let mut scanner =
                     Scanner::new(&file, run[0].bytes.start + len as u64, CHECKSUM_WINDOW, buffer);
-                if run.iter().all(|block| block.is_whole_in(&mut scanner).unwrap_or(false)) {
+                if run.iter().all(|block| block.is_intact_in_file(&mut scanner).unwrap_or(false)) {
                     return Ok(());
                 }
             }
             buffer.resize(len.max(buffer.len()), 0);
             let read = self.read_stored(view, run[0].bytes.start, &mut buffer[..len]);
-            let examined = read.and_then(|()| self.examine(view, run, &buffer[..len]));
+            let examined = read.and_then(|()| self.verify_blocks(view, run, &buffer[..len]));
             if buffer.len() > KEPT_BUFFER {
                 *buffer = Vec::new();
             }
@@ -233,16 +233,16 @@ impl LogReader {
     }
 
     /// Verifies adjacent blocks, whose content is `bytes`, and records any corruption.
-    pub(crate) fn examine(
+    pub(crate) fn verify_blocks(
         &self,
         view: &SegmentView,
         run: &[Block],
         mut bytes: &[u8],
     ) -> Result<(), StorageError> {
         for block in run {
-            let (own, rest) = bytes.split_at(block.len());
-            if !block.is_intact(own) {
-                self.record_corruption(view, block, own)?;
+            let (block_bytes, rest) = bytes.split_at(block.len());
+            if !block.is_intact(block_bytes) {
+                self.record_corruption(view, block, block_bytes)?;
             }
             bytes = rest;
         }
@@ -259,19 +259,17 @@ impl LogReader {
     ) -> Result<(), StorageError> {
         let segment = view.handle.base;
         let start = block.bytes.start;
-        let found = block.corruption(bytes, &self.epochs()).into_iter().map(|(span, offsets)| CorruptRange {
-            segment,
-            bytes: start + span.start as u64..start + span.end as u64,
-            offsets,
+        let corrupt_ranges = block.corruption(bytes, &self.epochs()).into_iter().map(|(span, offsets)| {
+            CorruptRange { segment, bytes: start + span.start as u64..start + span.end as u64, offsets }
         });
         let mut state = self.state.write();
         if state.file_generation != view.file_generation || self.is_removed() {
             return Err(self.unreadable(segment, start));
         }
-        let place =
-            |at| state.corruption.partition_point(|known| (known.segment, known.bytes.start) < (segment, at));
-        let known = place(start)..place(block.bytes.end);
-        state.corruption.splice(known, found);
+        let index_at =
+            |at| state.corruption.partition_point(|old| (old.segment, old.bytes.start) < (segment, at));
+        let old = index_at(start)..index_at(block.bytes.end);
+        state.corruption.splice(old, corrupt_ranges);
         Ok(())
     }
 }

@@ -35,12 +35,12 @@ pub(crate) struct SegmentView {
 }
 
 impl LogState {
-    pub(crate) fn view(&self, place: usize) -> Option<SegmentView> {
-        let segment = self.segments.get(place)?;
+    pub(crate) fn view(&self, segment_index: usize) -> Option<SegmentView> {
+        let segment = self.segments.get(segment_index)?;
         Some(SegmentView {
             handle: Arc::clone(&segment.handle),
             size: segment.size,
-            end: self.segments.get(place + 1).map_or(self.log_end, |next| next.base),
+            end: self.segments.get(segment_index + 1).map_or(self.log_end, |next| next.base),
             max_timestamp: segment.max_timestamp,
             file_generation: self.file_generation,
         })
@@ -51,7 +51,7 @@ impl LogReader {
     /// Returns all segments, oldest first.
     pub(crate) fn views(&self) -> SmallVec<[SegmentView; 4]> {
         let state = self.state.read();
-        (0..state.segments.len()).filter_map(|place| state.view(place)).collect()
+        (0..state.segments.len()).filter_map(|segment_index| state.view(segment_index)).collect()
     }
 
     /// Reads the batch header at `at`. Returns `None` at the segment's end; any other content is an error.
@@ -103,15 +103,15 @@ impl LogReader {
     pub(crate) fn with_index<R>(
         &self,
         view: &SegmentView,
-        ask: impl Fn(&Index) -> R,
+        query: impl Fn(&Index) -> R,
     ) -> Result<R, StorageError> {
         {
             let state = self.state.read();
             if Arc::ptr_eq(&state.active().handle, &view.handle) {
-                return Ok(ask(&state.index));
+                return Ok(query(&state.index));
             }
         }
-        Ok(ask(&*self.sealed_index(view)?))
+        Ok(query(&*self.sealed_index(view)?))
     }
 
     /// Returns the index of a sealed (no longer active) segment from memory or from the RocksDB store, or

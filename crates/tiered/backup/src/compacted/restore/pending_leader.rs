@@ -24,7 +24,7 @@ use ottla_types::{LeaderEpoch, Offset};
 use tokio::sync::Mutex;
 use tracing::warn;
 
-use super::{VerifiedBackup, download, write::empty_end};
+use super::{VerifiedBackup, download, write::empty_last_batch};
 use crate::compacted::find_series;
 
 const NO_DISK: &str = "the local log cannot be written. Check this broker's disk and its free space";
@@ -33,7 +33,7 @@ const NO_DISK: &str = "the local log cannot be written. Check this broker's disk
 #[derive(Debug, Default)]
 pub struct LeaderRestorer {
     /// Ensures that only one partition at a time has chunks in memory.
-    turn: Mutex<()>,
+    restore_lock: Mutex<()>,
 }
 
 impl CompactedBackups for LeaderRestorer {
@@ -63,14 +63,14 @@ impl CompactedBackups for LeaderRestorer {
         pending_leader: &'a PendingLeader,
     ) -> BoxFuture<'a, Result<RestoreOutcome, String>> {
         Box::pin(async move {
-            let _turn = self.turn.lock().await;
+            let _guard = self.restore_lock.lock().await;
             let name = pending_leader.replica.name();
             let backup =
                 VerifiedBackup::read(bucket, history, pending_leader.replica.id(), name.clone()).await?;
             let log = block_in_place(|| pending_leader.log()).ok_or(NO_DISK)?;
-            let used = last_epoch(&log).max(backup.last().map_or(-1, |last| last.last_epoch));
-            if used >= pending_leader.leader_epoch {
-                return Ok(RestoreOutcome::SkipEpochs(used));
+            let last_used_epoch = last_epoch(&log).max(backup.last().map_or(-1, |last| last.last_epoch));
+            if last_used_epoch >= pending_leader.leader_epoch {
+                return Ok(RestoreOutcome::SkipEpochs(last_used_epoch));
             }
             if !backup.corruption.is_empty() {
                 warn!(
@@ -81,7 +81,7 @@ impl CompactedBackups for LeaderRestorer {
             let Some(last) = backup.last() else { return Ok(RestoreOutcome::NotNeeded) };
             if !is_behind(&log.lineage, log.is_incomplete, &last) {
                 if may_have_gap(pending_leader, &log) && !bucket.is_read_only() {
-                    keep(bucket, pending_leader, &last).await?;
+                    protect_series(bucket, pending_leader, &last).await?;
                 }
                 return Ok(RestoreOutcome::NotNeeded);
             }
@@ -105,7 +105,11 @@ impl CompactedBackups for LeaderRestorer {
 
 /// Protects the series of `last` from deletion with a marker object. Once the replica is the leader, its
 /// missing records cannot be distinguished from records that compaction has removed.
-async fn keep(bucket: &Bucket, pending_leader: &PendingLeader, last: &ChunkName) -> Result<(), String> {
+async fn protect_series(
+    bucket: &Bucket,
+    pending_leader: &PendingLeader,
+    last: &ChunkName,
+) -> Result<(), String> {
     let marker = last.series.keep_marker(&directory(bucket.prefix(), pending_leader.replica.id()));
     bucket.put(&marker, Bytes::new()).await.map_err(|error| error.to_string())?;
     warn!(
@@ -144,7 +148,7 @@ async fn write(
         if log_start == last.end {
             pending_leader.begin_restore(log_start).ok_or(NO_DISK)?;
         } else if end < Some(last.end) {
-            append(pending_leader, end, &[empty_end(last)], log_start)?;
+            append(pending_leader, end, &[empty_last_batch(last)], log_start)?;
         }
         pending_leader.finish_restore(log_start).ok_or_else(|| NO_DISK.to_owned())
     })

@@ -52,7 +52,7 @@ impl VerifiedBackup {
         let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
         let mut all = find_series(&directory, &listed);
         all.retain(|series| history.admits(Some(series.id.generation)));
-        let mut log = Self {
+        let mut backup = Self {
             name,
             chains: Vec::new(),
             connectors: Connectors::default(),
@@ -60,22 +60,23 @@ impl VerifiedBackup {
             truncate_at: None,
             oldest: None,
             corruption: Vec::new(),
-            notes: Vec::new(),
+            skipped_objects: Vec::new(),
         };
         for series in all.iter().rev() {
             if series.has_gap {
-                log.corruption
+                backup
+                    .corruption
                     .push(format!("an object of series {} in {directory} is missing", series.id.number));
             }
-            log.add_intact(bucket, id, restorable(&series.chain)).await?;
+            backup.add_intact(bucket, id, restorable(&series.chain)).await?;
             // One usable chain is enough, except for Connect's source offsets, which the restore may have to
             // rewind to a point before the newest series.
-            if !log.chains.is_empty() && log.connectors.with_offsets.is_empty() {
+            if !backup.chains.is_empty() && backup.connectors.with_offsets.is_empty() {
                 break;
             }
         }
-        log.compare_with(&all);
-        Ok(log)
+        backup.compare_with(&all);
+        Ok(backup)
     }
 
     /// Adds the part of a chain that a restore can use, if there is one.
@@ -112,11 +113,11 @@ impl VerifiedBackup {
                 .corruption
                 .push(format!("{name} has no intact backup of offsets {end} to {}", newest - 1));
         }
-        self.notes
+        self.skipped_objects
             .extend(self.corruption.drain(..).map(|why| format!("a spare copy of {name}, because {why}")));
         if let Some(later) = all.iter().filter_map(Series::written_end).max().filter(|later| *later > end) {
             let last = later - 1;
-            self.notes
+            self.skipped_objects
                 .push(format!("an older copy of {name} up to offset {last}, which the cluster had lost"));
         }
     }

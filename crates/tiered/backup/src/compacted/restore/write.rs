@@ -27,14 +27,14 @@ impl CompactedLogs {
     ) -> Result<(), String> {
         let Some(verified) = self.partitions.get(&id) else { return Ok(()) };
         let Some(last) = verified.last() else { return Ok(()) };
-        let wanted = last.log_start..verified.truncate_at.unwrap_or(last.end);
-        let chain = verified.chain_at(wanted.end).iter().filter(|stored| stored.chunk.end > wanted.start);
+        let offsets = last.log_start..verified.truncate_at.unwrap_or(last.end);
+        let chain = verified.chain_at(offsets.end).iter().filter(|stored| stored.chunk.end > offsets.start);
         let mut chunks = stream::iter(chain).map(|stored| download(bucket, id, stored)).buffered(PARALLEL);
         while let Some(chunk) = chunks.next().await {
             let batches = chunk?.map_err(|corruption| format!("{corruption}. Run the restore again"))?;
-            let kept = batches.iter().filter(|batch| wanted.contains(&batch.header.last_offset()));
+            let kept = batches.iter().filter(|batch| offsets.contains(&batch.header.last_offset()));
             let kept: Vec<StampedBatch> = kept.map(Batch::stamped).collect();
-            append(&mut log, &kept, wanted.start).map_err(|error| error.to_string())?;
+            append(&mut log, &kept, offsets.start).map_err(|error| error.to_string())?;
         }
         finish(log, &last).map_err(|error| error.to_string())
     }
@@ -45,8 +45,9 @@ impl VerifiedBackup {
     /// compaction may have removed the values that the keys had at that offset. If there is no such chain,
     /// returns the oldest one, which lacks the fewest values.
     fn chain_at(&self, end: Offset) -> &[StoredChunk] {
-        let was_whole = |stored: &StoredChunk| stored.chunk.is_restore_point && stored.chunk.end <= end;
-        let chain = self.chains.iter().find(|chain| chain.iter().any(was_whole));
+        let is_complete_copy =
+            |stored: &StoredChunk| stored.chunk.is_restore_point && stored.chunk.end <= end;
+        let chain = self.chains.iter().find(|chain| chain.iter().any(is_complete_copy));
         chain.or(self.chains.last()).map_or(&[], Vec::as_slice)
     }
 }
@@ -62,7 +63,7 @@ fn append(log: &mut Log, batches: &[StampedBatch], log_start: Offset) -> Result<
 
 /// Returns an empty batch that extends the log to the end of a chunk. Compaction leaves the same kind of
 /// batch when it removes the last records of a log.
-pub(super) fn empty_end(last: &ChunkName) -> StampedBatch {
+pub(super) fn empty_last_batch(last: &ChunkName) -> StampedBatch {
     let empty = Batch::parse(&BatchBuilder::new(0).build(), 0).expect("the batch was just built");
     empty.stamp(last.end - 1, last.last_epoch)
 }
@@ -72,7 +73,7 @@ fn finish(mut log: Log, last: &ChunkName) -> Result<(), StorageError> {
     if last.log_start == last.end {
         log.truncate_fully_and_start_at(last.end)?;
     } else if log.log_end() < last.end {
-        append(&mut log, &[empty_end(last)], last.log_start)?;
+        append(&mut log, &[empty_last_batch(last)], last.log_start)?;
     }
     log.advance_log_start(last.log_start, b"")?;
     log.set_high_watermark(log.log_end());

@@ -47,7 +47,7 @@ pub(super) struct Appenders {
 }
 
 struct Appender {
-    turn: Arc<TaskDiskUse>,
+    disk_use: Arc<TaskDiskUse>,
     /// The partition that the job has taken last.
     partition: Option<TopicPartitionId>,
 }
@@ -69,21 +69,22 @@ impl FetcherDriver {
     pub(super) fn start_appenders(self: &Arc<Self>, runtime: &Handle) {
         let mut appenders = self.appenders.lock();
         let missing = max_jobs(runtime).saturating_sub(appenders.running.len()).min(appenders.queue.len());
-        let turns: Vec<_> = std::iter::repeat_with(|| Arc::new(TaskDiskUse::new())).take(missing).collect();
-        appenders
-            .running
-            .extend(turns.iter().map(|turn| Appender { turn: Arc::clone(turn), partition: None }));
+        let disk_uses: Vec<_> =
+            std::iter::repeat_with(|| Arc::new(TaskDiskUse::new())).take(missing).collect();
+        appenders.running.extend(
+            disk_uses.iter().map(|disk_use| Appender { disk_use: Arc::clone(disk_use), partition: None }),
+        );
         drop(appenders);
-        for turn in turns {
+        for disk_use in disk_uses {
             let driver = Arc::clone(self);
-            spawn_job_on(runtime, async move { driver.run_appender(&turn).await });
+            spawn_job_on(runtime, async move { driver.run_appender(&disk_use).await });
         }
     }
 
     /// Abandons the jobs that are in a call to the disk of this log directory, and pauses their partitions.
     /// New jobs take over the rest of the queue.
     pub(super) fn replace_appenders_in(self: &Arc<Self>, dir: usize, runtime: &Handle) {
-        let is_stuck = |appender: &mut Appender| appender.turn.replace_if_in(dir);
+        let is_stuck = |appender: &mut Appender| appender.disk_use.replace_if_in(dir);
         let stuck: Vec<_> = self.appenders.lock().running.extract_if(.., is_stuck).collect();
         for key in stuck.into_iter().filter_map(|appender| appender.partition) {
             self.core.lock().pause(&key, false, self.clock.ticks());
@@ -94,10 +95,10 @@ impl FetcherDriver {
 
     /// Appends queued partitions until none is left or the job is replaced. Wakes the fetcher's task once its
     /// next request no longer waits for an append.
-    async fn run_appender(&self, turn: &Arc<TaskDiskUse>) {
+    async fn run_appender(&self, disk_use: &Arc<TaskDiskUse>) {
         let mut slice = TimeSlice::begin();
-        while let Some(append) = self.next_append(turn) {
-            if self.append(turn, &append, self.clock.ticks()).is_err() {
+        while let Some(append) = self.next_append(disk_use) {
+            if self.append(disk_use, &append, self.clock.ticks()).is_err() {
                 return;
             }
             drop(append);
@@ -113,12 +114,12 @@ impl FetcherDriver {
     }
 
     /// Returns the next partition for a job. The job must end after `None`.
-    fn next_append(&self, turn: &Arc<TaskDiskUse>) -> Option<Append> {
+    fn next_append(&self, disk_use: &Arc<TaskDiskUse>) -> Option<Append> {
         let mut appenders = self.appenders.lock();
         if self.is_stopped() {
             appenders.queue.clear();
         }
-        let at = appenders.running.iter().position(|appender| Arc::ptr_eq(&appender.turn, turn))?;
+        let at = appenders.running.iter().position(|appender| Arc::ptr_eq(&appender.disk_use, disk_use))?;
         let next = appenders.queue.pop_front();
         match &next {
             Some(append) => appenders.running[at].partition = Some(append.fetched.key),

@@ -30,7 +30,7 @@ struct OutOfRangePartition {
     may_be_remote: bool,
     /// True if the follower skips all uploaded records, even those that are still on the leader's disk
     /// (KIP-1023).
-    skips_copied: bool,
+    skips_uploaded: bool,
 }
 
 /// The range of a leader's log.
@@ -45,12 +45,12 @@ impl FetcherDriver {
     /// Requests the range of the leader's logs, and brings the replicas' logs into it.
     pub(super) async fn handle_out_of_range(
         &self,
-        turn: &TaskDiskUse,
+        disk_use: &TaskDiskUse,
         link: &dyn LeaderConnection,
         keys: &[(TopicPartitionId, LeaderEpoch)],
     ) -> Result<(), Replaced> {
-        let Some((node, lost)) = self.lost(keys) else { return Ok(()) };
-        let ranges = ranges(link, node, &lost).await;
+        let Some((node, partitions)) = self.out_of_range_partitions(keys) else { return Ok(()) };
+        let ranges = request_ranges(link, node, &partitions).await;
         let Some(registry) = self.registry.upgrade() else { return Ok(()) };
         let now = self.clock.ticks();
         let ranges = match ranges {
@@ -61,38 +61,40 @@ impl FetcherDriver {
                 return Ok(());
             }
         };
-        let mut known = Vec::new();
-        for (OutOfRangePartition { name, leader_epoch: epoch, .. }, range) in lost.into_iter().zip(ranges) {
+        let mut leader_ranges = Vec::new();
+        for (OutOfRangePartition { name, leader_epoch: epoch, .. }, range) in
+            partitions.into_iter().zip(ranges)
+        {
             let Some(replica) = registry.by_name(&name) else { continue };
             match range {
-                Some(range) => known.push((replica, LeaderRef { node: self.leader, epoch }, range)),
+                Some(range) => leader_ranges.push((replica, LeaderRef { node: self.leader, epoch }, range)),
                 None => self.core.lock().pause(&replica.id(), true, now),
             }
         }
-        self.enter_ranges(turn, &known, now)
+        self.enter_ranges(disk_use, &leader_ranges, now)
     }
 
     /// Brings the logs into their leader's ranges, and reports the results to the core.
     fn enter_ranges(
         &self,
-        turn: &TaskDiskUse,
-        known: &[(Arc<Replica>, LeaderRef, LeaderOffsets)],
+        disk_use: &TaskDiskUse,
+        leader_ranges: &[(Arc<Replica>, LeaderRef, LeaderOffsets)],
         now: Millis,
     ) -> Result<(), Replaced> {
-        let wanted = known.iter().map(|(replica, leader, range)| Correction {
+        let corrections = leader_ranges.iter().map(|(replica, leader, range)| Correction {
             replica,
             leader: *leader,
             event: Event::OutOfRange { leader_start: range.start, leader_end: range.end },
         });
-        let results = truncation::apply(turn, wanted.collect())?;
-        for ((replica, leader, range), result) in known.iter().zip(results) {
+        let results = truncation::apply(disk_use, corrections.collect())?;
+        for ((replica, leader, range), result) in leader_ranges.iter().zip(results) {
             let key = replica.id();
-            match turn.with(replica, || skip_remote(replica, turn, *leader, range, result?))? {
+            match disk_use.with(replica, || skip_remote(replica, disk_use, *leader, range, result?))? {
                 Ok(Some(position)) => self.core.lock().range_adjusted(&key, leader.epoch, position, now),
                 // Remote storage is not ready. `true` keeps the partition out of range, so that this step is
                 // repeated.
                 Ok(None) => self.core.lock().pause(&key, true, now),
-                Err(FollowError::Offline) => self.core.lock().failed(&key),
+                Err(FollowError::Offline) => self.core.lock().mark_failed(&key),
                 Err(_) => self.core.lock().pause(&key, false, now),
             }
         }
@@ -100,66 +102,72 @@ impl FetcherDriver {
     }
 
     /// Returns this broker's id, and the partitions that it still has.
-    fn lost(&self, keys: &[(TopicPartitionId, LeaderEpoch)]) -> Option<(NodeId, Vec<OutOfRangePartition>)> {
+    fn out_of_range_partitions(
+        &self,
+        keys: &[(TopicPartitionId, LeaderEpoch)],
+    ) -> Option<(NodeId, Vec<OutOfRangePartition>)> {
         let registry = self.registry.upgrade()?;
-        let mut lost = Vec::new();
+        let mut partitions = Vec::new();
         for &(key, leader_epoch) in keys {
             let Some(replica) = registry.by_id(key) else {
-                self.core.lock().failed(&key);
+                self.core.lock().mark_failed(&key);
                 continue;
             };
             let view = replica.view();
             let is_tiered = replica.tiering().is_some();
             let is_empty = view.log_start == view.log_end;
-            let skips_copied = is_tiered && is_empty && registry.config().remote.follows_last_tiered;
+            let skips_uploaded = is_tiered && is_empty && registry.config().remote.follows_last_tiered;
             let may_be_remote = is_tiered || replica.remote().is_some();
-            lost.push(OutOfRangePartition {
+            partitions.push(OutOfRangePartition {
                 name: replica.name.clone(),
                 leader_epoch,
                 may_be_remote,
-                skips_copied,
+                skips_uploaded,
             });
         }
-        Some((registry.node, lost))
+        Some((registry.node, partitions))
     }
 }
 
 /// Asks the leader for the range of each partition. A range is `None` if the leader has answered with an
 /// error.
-async fn ranges(
+async fn request_ranges(
     link: &dyn LeaderConnection,
     node: NodeId,
-    lost: &[OutOfRangePartition],
+    partitions: &[OutOfRangePartition],
 ) -> Result<Vec<Option<LeaderOffsets>>, LeaderRequestError> {
-    let ask = async |timestamp: &(dyn Fn(&OutOfRangePartition) -> Option<i64> + Sync)| {
-        let wanted: Vec<_> =
-            lost.iter().filter_map(|one| Some((&one.name, one.leader_epoch, timestamp(one)?))).collect();
-        match wanted.is_empty() {
+    let list_offsets = async |timestamp: &(dyn Fn(&OutOfRangePartition) -> Option<i64> + Sync)| {
+        let queries: Vec<_> = partitions
+            .iter()
+            .filter_map(|one| Some((&one.name, one.leader_epoch, timestamp(one)?)))
+            .collect();
+        match queries.is_empty() {
             true => Ok(ListOffsetsResponse::default()),
-            false => link.list_offsets(message::list_offsets(node, &wanted)).await,
+            false => link.list_offsets(message::list_offsets(node, &queries)).await,
         }
     };
-    let ends = ask(&|_| Some(message::LATEST)).await?;
-    let locals = ask(&|one| one.may_be_remote.then_some(message::EARLIEST_LOCAL)).await?;
+    let ends = list_offsets(&|_| Some(message::LATEST)).await?;
+    let locals = list_offsets(&|one| one.may_be_remote.then_some(message::EARLIEST_LOCAL)).await?;
     // The local start is requested first, so that retention between the two responses cannot make it look as
     // if there were remote records.
-    let starts = ask(&|_| Some(message::EARLIEST)).await?;
-    let uncopied = ask(&|one| one.skips_copied.then_some(message::FIRST_UNCOPIED)).await?;
+    let starts = list_offsets(&|_| Some(message::EARLIEST)).await?;
+    let pending_upload =
+        list_offsets(&|one| one.skips_uploaded.then_some(message::EARLIEST_PENDING_UPLOAD)).await?;
     let mut ranges = Vec::new();
-    for one in lost {
-        let [start, end, local, uncopied] =
-            [&starts, &ends, &locals, &uncopied].map(|response| message::offset_of(response, &one.name));
+    for one in partitions {
+        let [start, end, local, pending_upload] = [&starts, &ends, &locals, &pending_upload]
+            .map(|response| message::offset_of(response, &one.name));
         let mut range =
             start.zip(end).map(|((start, _), (end, _))| LeaderOffsets { start, end, remote_end: None });
-        if let Some(known) = &mut range
+        if let Some(offsets) = &mut range
             && one.may_be_remote
         {
             // The follower skips the records between the leader's log start and this offset, which are in
             // remote storage. If a lookup has failed, the range is unknown.
-            match local.max(uncopied) {
-                Some((offset, _)) if offset <= known.start => {}
+            match local.max(pending_upload) {
+                Some((offset, _)) if offset <= offsets.start => {}
                 Some((offset, epoch)) => match epoch_before(link, node, one, offset, epoch).await? {
-                    Some(epoch) => known.remote_end = Some((offset, epoch)),
+                    Some(epoch) => offsets.remote_end = Some((offset, epoch)),
                     None => range = None,
                 },
                 None => range = None,
@@ -174,14 +182,14 @@ async fn ranges(
 async fn epoch_before(
     link: &dyn LeaderConnection,
     node: NodeId,
-    lost: &OutOfRangePartition,
+    partition: &OutOfRangePartition,
     offset: Offset,
     epoch: LeaderEpoch,
 ) -> Result<Option<LeaderEpoch>, LeaderRequestError> {
     if epoch <= 0 {
         return Ok((epoch == 0).then_some(0));
     }
-    let request = message::end_of_epoch(node, &lost.name, lost.leader_epoch, epoch - 1);
+    let request = message::end_of_epoch(node, &partition.name, partition.leader_epoch, epoch - 1);
     let previous = message::epoch_end(&link.end_of_epoch(request).await?);
     Ok(previous.map(|previous| if previous.end_offset >= offset { previous.epoch } else { epoch }))
 }
@@ -190,7 +198,7 @@ async fn epoch_before(
 /// `None` while waiting for remote storage.
 fn skip_remote(
     replica: &Replica,
-    turn: &TaskDiskUse,
+    disk_use: &TaskDiskUse,
     leader: LeaderRef,
     range: &LeaderOffsets,
     position: LogPosition,
@@ -198,11 +206,12 @@ fn skip_remote(
     let Some((end, epoch)) = range.remote_end.filter(|(end, _)| *end > position.log_end) else {
         return Ok(Some(position));
     };
-    let Some(Poll::Ready(Ok(head))) = replica.remote().map(|remote| remote.head(replica, end, epoch)) else {
+    let Some(Poll::Ready(Ok(prefix))) = replica.remote().map(|remote| remote.head(replica, end, epoch))
+    else {
         return Ok(None);
     };
-    let head = RemotePrefix { log_start: range.start, local_start: end, ..head };
+    let prefix = RemotePrefix { log_start: range.start, local_start: end, ..prefix };
     replica
-        .reconcile_with_leader(leader, Event::MovedToRemote(Box::new(head)), &|| turn.is_replaced())
+        .reconcile_with_leader(leader, Event::MovedToRemote(Box::new(prefix)), &|| disk_use.is_replaced())
         .map(Some)
 }
