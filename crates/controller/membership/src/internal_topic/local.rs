@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_net::blocking::block_in_place;
+use ottla_net::blocking::{block_in_place, block_in_place_if};
 use ottla_replica_manager::{FetchIsolation, FetchPosition, LongPoll, PartitionView, ReadRequest, Replica};
 use ottla_types::{ErrorCode, Offset};
 use tokio::time::Instant;
@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::ReadPosition;
 
 /// Returns the replica's view if this broker is the leader and the reader's position is valid in its log.
+/// May block on disk I/O if there are records to read at the position.
 ///
 /// # Errors
 /// Those of a Fetch. A diverging log is reported as OFFSET_OUT_OF_RANGE.
@@ -35,13 +36,20 @@ pub fn check_position(
     }
 }
 
+/// True if the position is below the high watermark.
+fn has_records(replica: &Replica, from: ReadPosition) -> bool {
+    from.next < replica.view().high_watermark
+}
+
 /// Waits until a read from one of the positions would return records or an error, but at most for `limit`.
 pub async fn wait_for_records(positions: &[(Arc<Replica>, ReadPosition)], limit: Duration) {
     let poll = LongPoll::new(1);
     let is_idle = |(replica, from): &(Arc<Replica>, ReadPosition)| {
-        check_position(replica, *from)
-            // `false`: wait as a consumer, not as a follower.
-            .is_ok_and(|view| view.high_watermark <= from.next && poll.watch(replica, &view, false))
+        // Without records the check needs no disk, and it keeps an error from being delayed until `limit`.
+        !has_records(replica, *from)
+            && check_position(replica, *from)
+                // `false`: wait as a consumer, not as a follower.
+                .is_ok_and(|view| view.high_watermark <= from.next && poll.watch(replica, &view, false))
     };
     if positions.iter().all(is_idle) {
         poll.until(Instant::now() + limit).await;
@@ -64,14 +72,17 @@ impl LeaderRead {
     /// # Errors
     /// Those of [`check_position`], or KAFKA_STORAGE_ERROR.
     pub fn read(replica: &Arc<Replica>, from: ReadPosition, max_bytes: usize) -> Result<Self, ErrorCode> {
-        let view = check_position(replica, from)?;
-        if view.high_watermark <= from.next {
-            return Ok(Self { batches: Bytes::new(), next: from.next, view });
-        }
-        let read = block_in_place(|| Self::from_disk(replica, view, from.next, max_bytes))?;
-        // If this broker has become a follower meanwhile, it may have replaced the records.
-        let is_leader = replica.view().leader_epoch == view.leader_epoch;
-        if is_leader { Ok(read) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+        block_in_place_if(has_records(replica, from), || {
+            let view = check_position(replica, from)?;
+            if view.high_watermark <= from.next {
+                return Ok(Self { batches: Bytes::new(), next: from.next, view });
+            }
+            // This is still a worker thread if the records arrived after `has_records`.
+            let read = block_in_place(|| Self::from_disk(replica, view, from.next, max_bytes))?;
+            // If this broker has become a follower meanwhile, it may have replaced the records.
+            let is_leader = replica.view().leader_epoch == view.leader_epoch;
+            if is_leader { Ok(read) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+        })
     }
 
     /// Reads batches until `limit` bytes are collected or the high watermark in `view` is reached. Blocks.

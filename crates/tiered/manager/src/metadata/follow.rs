@@ -7,7 +7,7 @@ use std::{
 };
 
 use ottla_membership::internal_topic::{ReadPosition, Subscriber, VerifiedBatches};
-use ottla_net::blocking::block_in_place;
+use ottla_net::blocking::{block_in_place, block_in_place_if};
 use ottla_records::{Batch, RecordView};
 use ottla_tiered_core::{BatchIdentity, SegmentRecord, metadata_partition};
 use ottla_types::{NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId};
@@ -16,11 +16,14 @@ use tracing::{error, info, warn};
 
 use super::{
     PartitionCatalog, RemoteMetadataLog, TopicCatalogs,
-    sources::{FetchTarget, PartitionRead, Source},
+    sources::{FetchTarget, Outcome, PartitionRead, Source},
 };
 
 /// Pause after a read that returned at once without making progress, to avoid a busy loop.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// Total size of the reads in bytes above which they are applied off the runtime's worker threads.
+const LONG_READS: usize = 16 << 10;
 
 impl Subscriber for RemoteMetadataLog {
     const TOPIC: &str = REMOTE_METADATA_TOPIC;
@@ -48,10 +51,7 @@ impl Subscriber for RemoteMetadataLog {
             let was_unready = unready();
             // A read waits for records only after all its partitions have caught up.
             let reads = source.read(&targets, was_unready == 0).await?;
-            let mut result = Ok(());
-            for (&target, read) in targets.iter().zip(reads) {
-                result = result.and(read.and_then(|read| self.apply(&catalogs, target, read)));
-            }
+            let result = self.apply_all(&catalogs, &targets, reads);
             let has_moved = positions() != targets;
             let got_ready = unready() < was_unready;
             if has_moved || got_ready {
@@ -100,6 +100,23 @@ impl RemoteMetadataLog {
             .for_each(|replica| replica.on_download_finished());
     }
 
+    /// Applies the reads of all `targets`, even if some of them fail, and returns the first error.
+    fn apply_all(
+        &self,
+        catalogs: &TopicCatalogs,
+        targets: &[FetchTarget],
+        reads: Vec<Outcome>,
+    ) -> Result<(), String> {
+        let bytes: usize = reads.iter().flatten().map(PartitionRead::bytes).sum();
+        block_in_place_if(bytes > LONG_READS, || {
+            let mut result = Ok(());
+            for (&target, read) in targets.iter().zip(reads) {
+                result = result.and(read.and_then(|read| self.apply(catalogs, target, read)));
+            }
+            result
+        })
+    }
+
     /// Applies the result of reading one partition to its catalog.
     fn apply(
         &self,
@@ -121,12 +138,15 @@ impl RemoteMetadataLog {
             }
             PartitionRead::Batches { read, high_watermark } => {
                 if self.verify_snapshot(catalogs, index, read.batches.first(), high_watermark) {
-                    let mut state = catalogs.partition(index).write();
-                    state.apply_batches(&read, index, catalogs.count(), |error| {
+                    // Only this task moves the position, so it can decode without holding the lock.
+                    let next = catalogs.partition(index).read().position.next;
+                    let decoded = DecodedBatches::new(&read, next, index, catalogs.count(), |error| {
                         if self.skip_warning.warns(self.clock.ticks()) {
                             warn!("Skipping unusable records of {REMOTE_METADATA_TOPIC}-{index}. {error}");
                         }
-                    })?;
+                    });
+                    let mut state = catalogs.partition(index).write();
+                    state.apply_batches(decoded);
                     state.is_ready |= read.end.next >= high_watermark;
                 }
             }
@@ -166,25 +186,49 @@ impl RemoteMetadataLog {
     }
 }
 
-impl PartitionCatalog {
-    /// Applies a read from the partition `index` of `count`, and reports each record that it cannot use.
-    fn apply_batches(
-        &mut self,
+/// The records of one read, ready to be applied to a catalog.
+struct DecodedBatches {
+    /// The records, each with the base offset of its batch.
+    records: Vec<(SegmentRecord, Offset)>,
+    /// Base offset of the first batch with an unusable or unknown record.
+    first_skipped: Option<Offset>,
+    end: ReadPosition,
+    last: Option<BatchIdentity>,
+}
+
+impl DecodedBatches {
+    /// Decodes a read from the partition `index` of `count`, beginning at offset `from`, and reports each
+    /// record that it cannot use.
+    fn new(
         read: &VerifiedBatches,
+        from: Offset,
         index: i32,
         count: i32,
         mut report: impl FnMut(String),
-    ) -> Result<(), String> {
-        read.for_each(self.position.next, |base, view| {
+    ) -> Self {
+        let mut records = Vec::new();
+        let mut first_skipped = None;
+        // `for_each` only returns errors of the closure, which has none.
+        let _ = read.for_each(from, |base, view| {
             match view.and_then(|view| decode(&view, index, count)).map_err(&mut report) {
-                Ok(Some(record)) => self.apply(record, base),
-                Ok(None) | Err(()) => self.first_skipped = self.first_skipped.or(Some(base)),
+                Ok(Some(record)) => records.push((record, base)),
+                Ok(None) | Err(()) => first_skipped = first_skipped.or(Some(base)),
             }
             Ok(())
-        })?;
-        self.position = read.end;
-        self.last = read.batches.last().map(identity_of).or(self.last);
-        Ok(())
+        });
+        Self { records, first_skipped, end: read.end, last: read.batches.last().map(identity_of) }
+    }
+}
+
+impl PartitionCatalog {
+    /// Applies the records of a read, and moves the position to its end.
+    fn apply_batches(&mut self, decoded: DecodedBatches) {
+        for (record, base) in decoded.records {
+            self.apply(record, base);
+        }
+        self.first_skipped = self.first_skipped.or(decoded.first_skipped);
+        self.position = decoded.end;
+        self.last = decoded.last.or(self.last);
     }
 }
 
@@ -253,7 +297,7 @@ mod tests {
         let read = VerifiedBatches::verify(batches(batch()), position, 11).expect("not corrupt");
         let mut state = PartitionCatalog { position, ..PartitionCatalog::default() };
         let mut errors = Vec::new();
-        state.apply_batches(&read, 0, 1, |error| errors.push(error)).expect("skips what it cannot use");
+        state.apply_batches(DecodedBatches::new(&read, position.next, 0, 1, |error| errors.push(error)));
         assert_eq!((state.unsaved, state.position), (1, ReadPosition { next: 13, epoch: 4 }));
         assert_eq!(state.first_skipped, Some(10));
         assert!(matches!(&errors[..], [error] if error.starts_with("Offset 11")));

@@ -43,8 +43,18 @@ pub(super) enum PartitionRead {
     Restart(Offset),
 }
 
+impl PartitionRead {
+    /// Returns the size of the batches in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Batches { read, .. } => read.bytes(),
+            Self::Restart(_) => 0,
+        }
+    }
+}
+
 /// A read, or the reason for its failure with the remedy.
-type Outcome = Result<PartitionRead, String>;
+pub(super) type Outcome = Result<PartitionRead, String>;
 
 /// The leader of some partitions. It may be this broker.
 pub(crate) struct Source {
@@ -90,9 +100,7 @@ impl Source {
         let mut reads = Vec::new();
         for target in targets {
             let read = self.read_replica(target);
-            if let Ok(PartitionRead::Batches { read, .. }) = &read {
-                bytes += read.bytes();
-            }
+            bytes += read.as_ref().map_or(0, PartitionRead::bytes);
             reads.push(read);
             if bytes >= RESPONSE_BYTES as usize {
                 break;
