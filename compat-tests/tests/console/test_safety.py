@@ -194,8 +194,8 @@ def test_refuses_to_act_for_a_user_when_a_client_asks(new_broker):
     for key, body in (
         (30001, bytes([len(principal) + 1]) + principal + b"\x0c127.0.0.1:1\0"),
         (30002, b"\xff" * 4 + b"\0\0"),
-        (30003, struct.pack(">ibqb", -1, 0, 0, 0)),
-        (30003, struct.pack(">ibqb", 2, 1, 0, 0)),
+        (30003, struct.pack(">ib", -1, 0)),
+        (30003, struct.pack(">ib", 2, 0)),
     ):
         with socket.create_connection(("127.0.0.1", broker.port), source_address=(acls.CLIENT, 0)) as client:
             frame = struct.pack(">hhihb", key, 0, 1, -1, 0) + body

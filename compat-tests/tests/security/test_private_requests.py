@@ -168,7 +168,7 @@ def test_refuses_each_addition_when_a_client_lacks_the_acl(new_broker):
         assert client.ask(*creation("again"))["Topics"][0]["ErrorCode"] == 0
     with acls.stranger(node, node.controller_port) as client:
         assert ask_private(client, RAFT, RAFT_BODY) == DENIED
-        assert ask_private(client, NETWORK, struct.pack(">ibqb", 2, 1, 0, 0)) == DENIED
+        assert ask_private(client, NETWORK, struct.pack(">ib", 2, 0)) == DENIED
         assert ask_private(client, REPORT, b"\xff" * 4 + b"\0\0") == DENIED
         heartbeat = Request("BrokerHeartbeat", 1, {"BrokerId": 1, "_tags": {NODE_TAG: "", CONNECTIVITY_TAG: ""}})
         for request in (heartbeat, Request("AlterPartition", 3), envelope(creation("never"), "ANONYMOUS")):

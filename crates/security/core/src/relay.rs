@@ -57,7 +57,7 @@ impl RelaySender {
 /// Adds the proof that this request comes from a node. It signs with the keys of the first few `nodes` rather
 /// than just one, because the receiver's metadata may be older or newer than the sender's.
 pub fn sign(mut request: OttlaActAsRequest, image: &Image, nodes: &[NodeId]) -> OttlaActAsRequest {
-    request.proof = proof(&[&request.principal, request.address.as_bytes()], image, nodes);
+    request.proof = proof(&[&request.principal, request.address.as_bytes()], image, nodes).into();
     request
 }
 

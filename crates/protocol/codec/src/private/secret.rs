@@ -31,7 +31,7 @@ impl fmt::Debug for SecretBytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::messages::{OttlaAlterMirrorRequest, OttlaMirrorRequest};
+    use crate::messages::{OttlaActAsRequest, OttlaAlterMirrorRequest, OttlaMirrorRequest};
 
     #[test]
     fn debug_hides_the_settings_of_mirrors() {
@@ -39,5 +39,11 @@ mod tests {
         let query = OttlaMirrorRequest::default().with_json(json.clone());
         let alteration = OttlaAlterMirrorRequest::default().with_json(json);
         assert!(!format!("{query:?} {alteration:?}").contains("password"));
+    }
+
+    #[test]
+    fn debug_hides_the_proof_of_a_node() {
+        let request = OttlaActAsRequest::default().with_proof(Bytes::from_static(b"signature").into());
+        assert!(!format!("{request:?}").contains("signature"));
     }
 }

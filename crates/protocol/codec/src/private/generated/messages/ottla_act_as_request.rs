@@ -9,6 +9,7 @@ use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::protocol::buf::ByteBuf;
 
+use crate::messages::SecretBytes;
 use crate::wire::{self, Sink, Wire};
 
 wire::structure! {
@@ -22,7 +23,7 @@ wire::structure! {
         /// The signatures that prove that the sender is a node of this cluster (ADR 0065).
         ///
         /// Tag 0.
-        proof / with_proof: Bytes = Default::default();
+        proof / with_proof: SecretBytes = Default::default();
     }
 }
 
@@ -48,13 +49,13 @@ impl Wire for OttlaActAsRequest {
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
         let principal = wire::get_bytes(buf, true)?;
         let address = wire::get_string(buf, true)?;
-        let mut proof: Bytes = Default::default();
+        let mut proof: SecretBytes = Default::default();
         let mut unknown_tagged_fields = BTreeMap::new();
 
         for _ in 0..wire::get_tag_count(buf)? {
             let (tag, size) = wire::get_tag(buf)?;
             match tag {
-                0 => proof = wire::get_bytes(buf, true)?,
+                0 => proof = wire::get_bytes(buf, true)?.into(),
                 _ => wire::get_unknown_tag(buf, tag, size, &mut unknown_tagged_fields)?,
             }
         }

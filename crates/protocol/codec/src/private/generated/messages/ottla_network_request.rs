@@ -13,10 +13,6 @@ wire::structure! {
     OttlaNetworkRequest + unknown_tagged_fields {
         /// The node id of the sender, or -1 for an operator, who also gets the controllers' views.
         node_id / with_node_id: i32 = -1;
-        /// No longer used. The receiver ignores it.
-        unused_flag / with_unused_flag: bool = false;
-        /// No longer used. The receiver ignores it.
-        unused_number / with_unused_number: i64 = 0;
     }
 }
 
@@ -26,8 +22,6 @@ impl Wire for OttlaNetworkRequest {
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
         out.i32(self.node_id);
-        out.bool(self.unused_flag);
-        out.i64(self.unused_number);
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
 
@@ -36,10 +30,8 @@ impl Wire for OttlaNetworkRequest {
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
         let node_id = wire::get_i32(buf)?;
-        let unused_flag = wire::get_bool(buf)?;
-        let unused_number = wire::get_i64(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
-        Ok(Self { node_id, unused_flag, unused_number, unknown_tagged_fields })
+        Ok(Self { node_id, unknown_tagged_fields })
     }
 }
 

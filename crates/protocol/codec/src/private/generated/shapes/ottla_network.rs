@@ -9,8 +9,6 @@ use crate::guard::{Field, MessageShape, Shape};
 pub(super) static REQUEST: MessageShape = MessageShape { min: 0, max: 0, flexible: 0, root: &REQUEST_ROOT };
 static REQUEST_ROOT: Shape = Shape(&[
     Field::new(Fixed(4), 0, 0), // NodeId
-    Field::new(Fixed(1), 0, 0), // UnusedFlag
-    Field::new(Fixed(8), 0, 0), // UnusedNumber
 ]);
 
 /// OttlaNetworkResponse
