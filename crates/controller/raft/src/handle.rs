@@ -291,9 +291,9 @@ impl<M: StateMachine> Handle<M> {
         let mut observers = self.shared.observers.lock();
         if observers.len() >= MAX_OBSERVERS && !observers.contains_key(&(id, directory_id)) {
             observers.retain(|_, observer| now.since(observer.fetched) < OBSERVER_EXPIRY_MS);
-        }
-        if observers.len() >= MAX_OBSERVERS {
-            return;
+            if observers.len() >= MAX_OBSERVERS {
+                return;
+            }
         }
         let before = observers.get(&(id, directory_id));
         let caught_up = match before {
@@ -401,6 +401,18 @@ mod tests {
         assert_eq!(handle.deliver(2, seen(8), plain, Vec::new()), Err(RejectedSender::DuplicateNodeId));
         handle.connection_closed(1);
         handle.deliver(2, seen(8), plain, Vec::new()).expect("the voter with a new disk");
+    }
+
+    #[test]
+    fn updates_only_known_observers_when_the_limit_is_reached() {
+        let (handle, _queue) = handle();
+        for id in (0..).take(MAX_OBSERVERS + 1) {
+            handle.record_observer_fetch(id, Uuid::nil(), 1, Millis(0));
+        }
+        handle.record_observer_fetch(0, Uuid::nil(), 2, Millis(1));
+        let observers = handle.shared.observers.lock();
+        assert_eq!(observers.len(), MAX_OBSERVERS);
+        assert_eq!(observers[&(0, Uuid::nil())].log_end, 2);
     }
 
     #[test]
