@@ -71,6 +71,12 @@ impl Partition {
         self.adding_replicas.iter().copied().filter(|node| !self.is_eligible(*node))
     }
 
+    /// Caps `min.insync.replicas` at the number of replicas, not counting those that a reassignment is adding
+    /// and that are still catching up.
+    pub fn effective_min_isr(&self, configured: usize) -> usize {
+        configured.min(self.replicas.len().saturating_sub(self.adding_replicas_catching_up().count()))
+    }
+
     /// True if a reassignment was canceled but the replicas that it added have not been removed yet. In this
     /// state, they are listed as both adding and removing, and come first in `replicas`. The order
     /// distinguishes it from a running reassignment, which lists the replicas to be removed last.
@@ -153,6 +159,13 @@ mod tests {
     #[test]
     fn needs_a_replica_when_no_other_is_in_sync() {
         assert_eq!([1, 2].map(|node| partition(&[1, 2], 0).has_other_isr_member(node)), [false, true]);
+    }
+
+    #[test]
+    fn counts_a_new_replica_toward_min_isr_only_when_it_has_caught_up() {
+        let growing = Partition { adding_replicas: vec![2], ..partition(&[1, 2], 0) };
+        assert_eq!(growing.effective_min_isr(2), 1);
+        assert_eq!(Partition { isr: vec![1, 2], ..growing }.effective_min_isr(2), 2);
     }
 
     #[test]

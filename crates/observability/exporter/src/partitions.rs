@@ -116,17 +116,11 @@ impl ReplicaSnapshot {
     }
 
     fn is_under_min_isr(&self) -> bool {
-        self.view.is_leader && self.in_sync < self.effective_min_isr()
+        self.view.is_leader && self.in_sync < self.assigned.effective_min_isr(self.min_isr)
     }
 
     fn is_at_min_isr(&self) -> bool {
-        self.view.is_leader && self.in_sync == self.effective_min_isr()
-    }
-
-    fn effective_min_isr(&self) -> usize {
-        self.min_isr.min(
-            self.assigned.replicas.len().saturating_sub(self.assigned.adding_replicas_catching_up().count()),
-        )
+        self.view.is_leader && self.in_sync == self.assigned.effective_min_isr(self.min_isr)
     }
 }
 

@@ -67,5 +67,5 @@ fn has_throttle(image: &Image) -> bool {
 /// True if the replica's partition has too few in-sync replicas for its high watermark to advance.
 pub(crate) fn is_below_minimum(image: &Image, replica: &Replica) -> bool {
     let partition = image.partition(&replica.name().topic, replica.name().partition);
-    partition.is_some_and(|it| it.isr.len() < replica.settings().min_insync_replicas.min(it.replicas.len()))
+    partition.is_some_and(|it| it.isr.len() < it.effective_min_isr(replica.settings().min_insync_replicas))
 }
