@@ -267,8 +267,8 @@ impl<'a> ConsoleConsumer<'a> {
                 buffered.push((at.clone(), record.offset));
             }
             *printed += 1;
-            let timestamp_type = batch.header.timestamp_type();
-            match formatter.write(&ConsumedRecord { at, record, timestamp_type, delivery_count: None }) {
+            let header = &batch.header;
+            match formatter.write(&ConsumedRecord { at, record, header, delivery_count: None }) {
                 Ok(bytes) => console.bytes(bytes),
                 Err(error) if skips => {
                     console::error(&format!(

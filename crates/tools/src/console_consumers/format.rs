@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use ottla_codec::text;
-use ottla_records::{RecordView, TimestampType};
+use ottla_records::{BatchHeader, RecordView, TimestampType};
 use ottla_types::TopicPartition;
 
 use crate::{
@@ -36,7 +36,8 @@ const KEYS: &[&str] = &[
 pub(crate) struct ConsumedRecord<'a> {
     pub at: &'a TopicPartition,
     pub record: RecordView<'a>,
-    pub timestamp_type: TimestampType,
+    /// The header of the record's batch.
+    pub header: &'a BatchHeader,
     /// How often the share group has delivered this record, starting at 1. `None` for other consumers.
     pub delivery_count: Option<i16>,
 }
@@ -164,7 +165,7 @@ impl Formatter {
 
     fn write_to(&self, out: &mut Vec<u8>, consumed: &ConsumedRecord<'_>) -> Result<()> {
         let record = &consumed.record;
-        let kind = match consumed.timestamp_type {
+        let kind = match consumed.header.timestamp_type() {
             TimestampType::CreateTime => "CreateTime",
             TimestampType::LogAppendTime => "LogAppendTime",
         };
@@ -184,7 +185,10 @@ impl Formatter {
             }
         }
         if self.epoch {
-            self.start_field(out, format_args!("Epoch:NOT_PRESENT"));
+            match consumed.header.partition_leader_epoch {
+                -1 => self.start_field(out, format_args!("Epoch:NOT_PRESENT")),
+                epoch => self.start_field(out, format_args!("Epoch:{epoch}")),
+            }
         }
         if self.headers {
             self.start_field(
@@ -242,8 +246,17 @@ mod tests {
     use super::*;
 
     fn shown(settings: &[&str], key: Option<&[u8]>, value: Option<&[u8]>) -> Result<String, String> {
+        shown_in_epoch(-1, settings, key, value)
+    }
+
+    fn shown_in_epoch(
+        epoch: i32,
+        settings: &[&str],
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) -> Result<String, String> {
         let headers = [Header { key: b"h", value: Some(b"1") }, Header { key: b"g", value: None }];
-        let mut builder = BatchBuilder::new(7);
+        let mut builder = BatchBuilder::new(7).leader_epoch(epoch);
         builder.append(5, key, value, &headers);
         let batch = Batch::parse(&builder.build(), 0).expect("a batch");
         let mut records = batch.records().expect("records");
@@ -251,8 +264,7 @@ mod tests {
         let mut all = Settings::default();
         all.set_all(settings);
         let at = &TopicPartition::new("t", 2);
-        let consumed =
-            ConsumedRecord { at, record, timestamp_type: TimestampType::CreateTime, delivery_count: None };
+        let consumed = ConsumedRecord { at, record, header: &batch.header, delivery_count: None };
         let mut formatter = Formatter::new(&all);
         let text = formatter.write(&consumed).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
         text.map_err(|error| error.to_string())
@@ -276,6 +288,11 @@ mod tests {
         ]);
         let expected = "CreateTime:5|Partition:2|Offset:7|Delivery:NOT_PRESENT|Epoch:NOT_PRESENT|h:1&g:-|-;";
         assert_eq!(shown(&all, None, Some(b"v")), Ok(expected.into()));
+    }
+
+    #[test]
+    fn shows_the_leader_epoch_when_the_batch_has_one() {
+        assert_eq!(shown_in_epoch(0, &["print.epoch=true"], None, Some(b"v")), Ok("Epoch:0\tv\n".into()));
     }
 
     #[test]

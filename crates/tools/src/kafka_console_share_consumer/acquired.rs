@@ -60,8 +60,8 @@ impl Acknowledgements {
                 if let Some(range) = undecided.last_mut().filter(|range| range.first_offset == offset) {
                     range.first_offset += 1;
                     let delivery_count = Some(range.delivery_count);
-                    let timestamp_type = batch.header.timestamp_type();
-                    let outcome = each(&ConsumedRecord { at, record, timestamp_type, delivery_count });
+                    let header = &batch.header;
+                    let outcome = each(&ConsumedRecord { at, record, header, delivery_count });
                     decided = outcome.map(|outcome| self.add(at.partition, offset, offset, outcome));
                 }
                 decided.is_ok()
