@@ -150,7 +150,11 @@ def test_stops_open_node_when_its_format_could_not_compare(new_broker, store):
     options = ("--ignore-formatted", "--accept-settings")
     assert further.storage("format", "-c", str(further.config), "-t", node.cluster_id, *options).returncode == 0
     further.start().terminate()
-    further_broker(new_broker, node, unreachable | acls.PROPERTIES).start()
+    further_broker(new_broker, node, unreachable | acls.PROPERTIES).start().terminate()
+
+    # Once the settings are forgotten, a new node without an authorizer needs no `--accept-settings`.
+    assert balancing.run(node, "forget", "restored-settings", "--yes").status == 0
+    further_broker(new_broker, node, unreachable).start()
 
 
 @pytest.mark.long

@@ -4,6 +4,8 @@ use ottla_types::Millis;
 
 use crate::{overrides::Overrides, state::StateKey};
 
+/// Prefix of all keys that a restore leaves.
+pub const PREFIX: &str = "ottla.state.local.restored.";
 /// Wall-clock time of the restore in ms. It is the commit timestamp of every restored consumer offset.
 pub const AT: StateKey<i64> = StateKey::new("ottla.state.local.restored.at", 1);
 /// Wall-clock time in ms until which a group without a committed offset starts at the log start offset.

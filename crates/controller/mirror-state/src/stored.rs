@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use ottla_config::{
-    mirror::{TOPIC, TopicMirror},
+    mirror::{CUTOVER, TOPIC, TopicMirror},
     state::{StateKey, StateWrite, UnreadableState},
 };
 use ottla_metadata::{ConfigValues, Image, ResourceType, Topic};
@@ -170,6 +170,20 @@ impl MirroredTopic {
     pub fn all(image: &Image, mirror: &str) -> Vec<Self> {
         let topics = image.configs.iter().filter(|(resource, _)| resource.kind == ResourceType::TOPIC);
         topics.filter_map(|(resource, _)| Self::find(image, mirror, &resource.name)).collect()
+    }
+
+    /// Checks that [`all`](Self::all) omits no topic of this mirror.
+    ///
+    /// # Errors
+    /// The state of one of its topics is unreadable, or it is unknown to which mirror a topic belongs.
+    pub fn check_all_readable(image: &Image, mirror: &str) -> Result<(), UnreadableState> {
+        for (_, configs) in image.configs.iter() {
+            if TOPIC.get(configs)?.is_some_and(|topic_mirror| topic_mirror.name == mirror) {
+                CUTOVER.get(configs)?;
+                DRAINED.all(configs)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns a wall-clock time at which the log was complete, in the sense that it had every tombstone for

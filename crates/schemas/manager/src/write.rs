@@ -84,8 +84,8 @@ impl Service {
         {
             ErrorCode::INVALID_UPDATE_VERSION => WriteError::Conflict,
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => WriteError::Refused(
-                "It is not authorized to reserve ids. Upgrade the controllers, and allow ClusterAction for \
-                 the brokers"
+                "It is not authorized to reserve ids. Allow ClusterAction on the cluster for the brokers, \
+                 and also AlterConfigs if the controllers run Kafka"
                     .into(),
             ),
             code => WriteError::Failed(format!(

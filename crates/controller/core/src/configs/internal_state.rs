@@ -13,7 +13,7 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_config::{
-    schema_ids,
+    restored, schema_ids,
     state::{LOCAL, StateWrite, keys_with},
 };
 use ottla_metadata::{ConfigResource, MetadataEntry, ResourceType};
@@ -74,6 +74,10 @@ pub(super) fn decide(
             return Err(invalid_request("This key of Ottla's internal state is not writable."));
         };
         let value = config.value.as_deref().filter(|text| config.config_operation == SET && !text.is_empty());
+        // A restore writes these keys without a request, and a bad value would halt nodes at startup.
+        if value.is_some() && key.starts_with(restored::PREFIX) {
+            return Err(invalid_request("The state of a restore can only be deleted."));
+        }
         if value.is_none() && *expected == ANY {
             for key in keys_with(stored, key) {
                 records.push(entry(state, resource, key, None)?);

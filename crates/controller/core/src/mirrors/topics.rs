@@ -195,6 +195,7 @@ impl DecisionBuilder<'_, '_> {
 
     /// Begins the cutover of these topics. If they were its last ones, the mirror stops too.
     pub(super) fn stop_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
+        MirroredTopic::check_all_readable(self.image(), mirror)?;
         let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         let mut mirror_topics = MirroredTopic::all(self.image(), mirror);
         mirror_topics.retain(|mirrored| mirrored.state.precedes_cutover());

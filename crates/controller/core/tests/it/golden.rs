@@ -6,11 +6,15 @@ use std::{error::Error, fmt::Write, sync::Arc};
 
 use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command as Line};
-use ottla_codec::{StrBytes, messages::*, persisted::metadata::BeginTransactionRecord};
+use ottla_codec::{
+    StrBytes,
+    messages::*,
+    persisted::metadata::{BeginTransactionRecord, ConfigRecord},
+};
 use ottla_controller_core::{
     Command, Controller, RequestSender, Settings, SoftState, State, bootstrap_features, supported_features,
 };
-use ottla_metadata::MetadataEntry;
+use ottla_metadata::{MetadataEntry, ResourceType};
 use ottla_replica_core::connectivity::{CONNECTIVITY_TAG, ReachabilityReport};
 use ottla_replica_core::election::{LogReport, REPORTS_TAG, USED_EPOCH_TAG, encode_reports};
 use ottla_security_core::{Principal, quotas::Requester};
@@ -410,6 +414,22 @@ impl goldenscript::Runner for Runner {
                 // Kafka's controllers write large decisions in metadata transactions.
                 let begin = BeginTransactionRecord::default().with_name(Some(text("cut off")));
                 Controller::apply(&mut self.state, &MetadataEntry::at_level(begin, 33));
+                return Ok(out);
+            }
+            "stored" => {
+                // Stores configs that no request can write, on a topic or else in the brokers' defaults.
+                let topic = args.next_pos();
+                let kind = if topic.is_some() { ResourceType::TOPIC } else { ResourceType::BROKER };
+                while let Some((name, value)) = args.next_key() {
+                    let record = ConfigRecord {
+                        resource_type: kind.0,
+                        resource_name: text(topic.unwrap_or_default()),
+                        name: text(name),
+                        value: Some(text(value)),
+                        ..Default::default()
+                    };
+                    Controller::apply(&mut self.state, &MetadataEntry::at_level(record, 33));
+                }
                 return Ok(out);
             }
             "audit" => {

@@ -27,8 +27,9 @@ type Outcomes = Vec<Outcome<OffsetFetchResult>>;
 /// Selects the fetched offsets that must be raised to the log start offset.
 pub(super) struct RestoredOffsets {
     image: Arc<Image>,
-    /// Time of the restore, which is the commit time of every restored offset.
-    restored_at: Millis,
+    /// Time of the restore, which is the commit time of every restored offset. If it is unreadable, this is
+    /// `None` and every offset is treated as restored, so that no group skips records.
+    restored_at: Option<Millis>,
     /// True if partitions without a committed offset also get the log start offset.
     includes_uncommitted: bool,
 }
@@ -37,7 +38,7 @@ impl RestoredOffsets {
     /// Returns `None` unless the cluster was restored from a backup. `now` is the wall-clock time.
     pub(super) fn of(image: &Arc<Image>, now: Millis) -> Option<Self> {
         let defaults = image.configs.broker_default();
-        let restored_at = Millis(restored::AT.get(defaults).ok()??);
+        let restored_at = restored::AT.get(defaults).transpose()?.ok().map(Millis);
         let includes_uncommitted = restored::starts_unknown_groups_early(defaults, now);
         Some(Self { image: image.clone(), restored_at, includes_uncommitted })
     }
@@ -82,6 +83,11 @@ impl RestoredOffsets {
         result.error = error;
     }
 
+    /// True if an offset with this commit time must be raised. `None` stands for a missing offset.
+    fn applies_to(&self, committed_ms: Option<i64>) -> bool {
+        committed_ms.map_or(self.includes_uncommitted, |ms| self.restored_at.is_none_or(|at| at.0 == ms))
+    }
+
     /// Returns the partitions whose offset was restored, and with `includes_uncommitted` also those without
     /// an offset.
     fn partitions_to_raise<'a>(
@@ -92,10 +98,7 @@ impl RestoredOffsets {
         for fetched in &mut result.topics {
             let Some(topic) = self.image.topic(&fetched.name) else { continue };
             for fetched_partition in &mut fetched.partitions {
-                let applies = fetched_partition
-                    .committed_ms
-                    .map_or(self.includes_uncommitted, |ms| ms == self.restored_at.0);
-                if applies
+                if self.applies_to(fetched_partition.committed_ms)
                     && fetched_partition.error == ErrorCode::NONE
                     && topic.partition(fetched_partition.partition).is_some()
                 {
@@ -107,5 +110,39 @@ impl RestoredOffsets {
             }
         }
         chosen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_codec::persisted::metadata::ConfigRecord;
+    use ottla_metadata::{MetadataEntry, ResourceType};
+
+    use super::*;
+    use crate::text::wire;
+
+    /// Returns whether a missing offset is raised, and offsets that were committed at the times 5 and 6.
+    fn raised(stored: &[(&str, &str)]) -> Option<[bool; 3]> {
+        let mut image = Image::default();
+        for (key, value) in stored {
+            let record = ConfigRecord {
+                resource_type: ResourceType::BROKER.0,
+                name: wire(&format!("{}{key}", restored::PREFIX)),
+                value: Some(wire(value)),
+                ..Default::default()
+            };
+            image.apply(&MetadataEntry::at_level(record, 33));
+        }
+        let offsets = RestoredOffsets::of(&Arc::new(image), Millis(7))?;
+        Some([None, Some(5), Some(6)].map(|committed_ms| offsets.applies_to(committed_ms)))
+    }
+
+    #[test]
+    fn skips_no_records_when_the_restore_time_is_unreadable() {
+        let until = ("earliest.until", "1:9");
+        assert_eq!(raised(&[]), None);
+        assert_eq!(raised(&[("at", "1:5"), until]), Some([true, true, false]));
+        assert_eq!(raised(&[("at", "2:5"), until]), Some([true, true, true]));
+        assert_eq!(raised(&[("at", "2:5")]), Some([false, true, true]));
     }
 }
