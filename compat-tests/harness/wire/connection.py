@@ -50,6 +50,23 @@ class Request(NamedTuple):
         return self.api != "Produce" or isinstance(self.body, bytes) or self.body.get("Acks", 0) != 0
 
 
+def _connect(address: tuple[str, int], timeout: float, source: str) -> socket.socket:
+    """Opens a TCP connection. If the broker resets it at once, the first read reports that, and never this call.
+
+    The reset races with the return of `connect`, so a test could otherwise see it in either place.
+    """
+    try:
+        connected = socket.create_connection(address, timeout=timeout, source_address=(source, 0))
+    except ConnectionResetError:
+        # Closing a socket with unread data resets its peer.
+        reset, peer = socket.socketpair()
+        reset.send(b"unread")
+        peer.close()
+        return reset
+    connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return connected
+
+
 class Connection:
     """A TCP connection to a broker or a Place. With a `login`, it uses TLS, SASL or both."""
 
@@ -64,8 +81,7 @@ class Connection:
     ):
         """`port` is another one of the broker's ports. `source` is the address that the broker sees."""
         address = (broker.host, port or broker.port)
-        self.socket = socket.create_connection(address, timeout=timeout, source_address=(source, 0))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.socket = _connect(address, timeout, source)
         self.client_id, self.correlation = client_id, 0
         self._waiting: deque[tuple[Request, int]] = deque()
         if login := getattr(broker, "login", None):
