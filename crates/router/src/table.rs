@@ -578,7 +578,7 @@ fn lines() -> Vec<ApiRegistration<Services>> {
 }
 
 fn telemetry(s: &Services) -> Arc<Telemetry> {
-    s.telemetry.clone().expect("`is_on` is true")
+    s.telemetry.clone().expect("`is_enabled` is true")
 }
 
 fn fetch_options(s: &Services) -> FetchOptions {
