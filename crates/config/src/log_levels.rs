@@ -1,8 +1,20 @@
 //! Dynamic log levels (KIP-412).
 //!
-//! Operators set levels on Kafka's loggers, which are named after Java packages and classes. Ottla maps each
-//! of these names to the Rust modules that do the same work, and also accepts the names of the modules
-//! themselves.
+//! Operators set levels with `kafka-configs` on Kafka's loggers, which are named after Java packages and
+//! classes, but Ottla's log lines come from Rust modules. [`LogLevels`] stores the levels under the names
+//! that were set, and [`LogLevels::by_module`] translates them for the server's log filter. The table
+//! `MODULES` lists for each Rust module the Kafka loggers that do the same work, such as `kafka.network` for
+//! `ottla_net`.
+//!
+//! The level of a Rust module is the first of these that exists:
+//!
+//! 1. The level that is set on the module's own name, or on a parent module.
+//! 2. The level that is set on one of its Kafka loggers, or on a package above them. The longest name wins.
+//! 3. The root level.
+//!
+//! In the last two cases, a level on a single class within those Kafka loggers, such as
+//! `kafka.network.Processor`, can make the module more verbose. It cannot make it quieter, because the module
+//! also does the work of other classes.
 
 mod names;
 
@@ -135,8 +147,8 @@ impl LogLevels {
         self.root
     }
 
-    /// Returns the level of a Rust module, which is that of the most specific Kafka logger that maps to it.
-    /// The logger of a single class can make the module more verbose, but not less.
+    /// Returns the level that a Rust module gets from the Kafka loggers that map to it, or else the root
+    /// level. The logger of a single class can make the module more verbose, but not less.
     fn module_level(&self, module: &str) -> LogLevel {
         let known = MODULES.iter().filter(|(known, _)| module.starts_with(known));
         let Some((_, kafka_loggers)) = known.max_by_key(|(known, _)| known.len()) else { return self.root };

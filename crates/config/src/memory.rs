@@ -1,7 +1,18 @@
-//! The memory budget of a process, and its division into memory pools (docs/adr/0053).
+//! Divides the memory of a process among its uses, so that a node fits into its container without tuning
+//! (docs/adr/0053).
 //!
-//! Each pool gets a fixed fraction of the budget, within a floor and a cap, unless the operator sets its
-//! size. Whatever remains after the pools and a reserve goes to the pool for client state.
+//! The *budget* is `ottla.memory.bytes`, or else the limit of the cgroup or the memory of the machine. A
+//! *pool* is the limit for one use, such as pending requests or a cache. This file only computes the limits,
+//! as part of reading the broker's configuration, and the component that owns a pool enforces its limit.
+//!
+//! 1. Each pool gets a fixed fraction of the budget, within a floor and a cap (see `pool.rs`). From a budget
+//!    of 8 GiB on, each pool that has a cap gets all of it.
+//! 2. A reserve is left to the rest of the process. Whatever remains after the pools and the reserve is added
+//!    to the pool for client state, which holds producer ids, groups and transactional ids.
+//! 3. Some pools have a setting, such as `queued.max.request.bytes`. If the operator has set it, it replaces
+//!    the computed size.
+//! 4. If such a setting is not set and its pool is below its cap, [`MemoryBudget::derived_values`] lowers the
+//!    setting to match, so that code that reads the setting stays within the budget.
 
 mod pool;
 mod state;
@@ -51,8 +62,8 @@ impl MemoryBudget {
             let size = pool.size(dirs);
             // With an ample budget, a pool that has a cap gets all of it instead of its fraction.
             let share = if total.bytes >= AMPLE { size.cap } else { None };
-            // Share groups also work without their pool, so it only gets a fraction of what exceeds the
-            // smallest budget, which has nothing to spare.
+            // Share groups also work without their pool, and the smallest budget has nothing to spare. Their
+            // fraction is therefore taken only from the bytes above the smallest budget.
             let spared = if pool == MemoryPool::ShareGroups { SMALLEST } else { 0 };
             let share = share.unwrap_or(total.bytes.saturating_sub(spared) / pool::SHARES * size.shares);
             share.min(size.cap.unwrap_or(usize::MAX)).max(size.floor)
@@ -66,7 +77,8 @@ impl MemoryBudget {
         budget.pools =
             MemoryPool::ALL.map(|pool| configured_pool_size(layers, pool).unwrap_or(budget.of(pool)));
         if let Some(requests) = configured_pool_size(layers, MemoryPool::Requests) {
-            // `queued.max.request.bytes` also limits each of the two kinds of responses.
+            // Fetch responses and all other responses each get half of the pool for responses, and
+            // `queued.max.request.bytes` also limits each half.
             let responses = &mut budget.pools[MemoryPool::Responses as usize];
             *responses = requests.saturating_mul(2).min(*responses);
         }
@@ -119,8 +131,9 @@ impl MemoryBudget {
                 values.insert(key, self.of(pool) / instance_count(layers, pool));
             }
         }
-        // Unlike the others, this setting is lowered even if it is set explicitly, because Kafka's sample
-        // file sets it.
+        // A single request may take at most half of the pool for requests. Unlike the settings above,
+        // `socket.request.max.bytes` is lowered even if it is set explicitly, because Kafka's sample file
+        // sets it.
         let largest = self.of(MemoryPool::Requests) / 2;
         if configured_request_max(layers) > largest
             && configured_pool_size(layers, MemoryPool::Requests).is_none()
@@ -186,8 +199,8 @@ fn configured_pool_size(layers: &Layers, pool: MemoryPool) -> Option<usize> {
     Some(bytes.saturating_mul(instance_count(layers, pool)))
 }
 
-/// Returns the factor between a pool's setting and its total size. The size of the tail cache is set per log
-/// directory.
+/// Returns the factor between a pool's setting and its total size. It is 1 except for the cache of the newest
+/// records (the tail cache), whose size is set per log directory.
 fn instance_count(layers: &Layers, pool: MemoryPool) -> usize {
     if pool == MemoryPool::TailCache { log_dirs(layers) } else { 1 }
 }

@@ -1,7 +1,17 @@
-//! The part of a mirror's [state](crate::state) that determines how replicas treat a topic (docs/adr/0079).
+//! Reads from a topic's configs whether the topic is replicated from another cluster (docs/adr/0079).
 //!
-//! A mirror replicates topics from another cluster. Such a mirror topic is read-only until its cutover, after
-//! which clients write to it in this cluster.
+//! A *mirror* replicates topics from a source cluster into this one. Such a *mirror topic* keeps the offsets
+//! of the source, so clients may not write to it until its *cutover*, which ends the replication and makes it
+//! a normal topic. Replicas need to know how far a topic is on this path, so it is stored in the topic's
+//! hidden dynamic configs (see [state](crate::state)), from which `TopicConfig` reads it.
+//!
+//! | State | Meaning |
+//! |---|---|
+//! | `Starting` | An existing topic has become read-only, and waits for its own transactions to end. |
+//! | `Mirroring` | Leaders copy batches from the source. |
+//! | `Paused` | Nothing is copied, and clients still cannot write. |
+//! | `Stopping` | The cutover has begun: leaders abort the transactions that the source has left open. |
+//! | `Stopped` | The cutover is complete, and clients can write. |
 
 use ottla_types::{FinishedCutover, LeaderEpoch, MirrorState, ProducerId};
 use serde::{Deserialize, Serialize};
@@ -10,7 +20,9 @@ use crate::{overrides::Overrides, state::StateKey};
 
 /// The mirror that replicates a topic from another cluster, or did so in the past.
 pub const TOPIC: StateKey<TopicMirror> = StateKey::new("ottla.state.mirror.topic", 1);
-/// The fields of [`FinishedCutover`], which describes a topic's completed cutover. The key is kept when the
+/// The fields of [`FinishedCutover`], from which a leader can rewrite the markers of the topic's last
+/// cutover: the first leader epoch whose batches were written in this cluster, the number of partitions at
+/// that time, and the limit below which both clusters may have issued a producer id. The key is kept when the
 /// mirror is deleted.
 pub const CUTOVER: StateKey<(LeaderEpoch, i32, ProducerId)> = StateKey::new("ottla.state.mirror.switch", 1);
 
@@ -39,7 +51,8 @@ pub struct TopicMirror {
     pub since: i64,
     /// The topic's id in the source cluster. It is missing or outdated while the state is `Starting`.
     pub source_id: Option<String>,
-    /// Leader epoch in which the topic became read-only, as in a failback. `None` if the mirror created it.
+    /// Leader epoch in which an existing topic became read-only in order to be mirrored, for example to fail
+    /// back to this cluster. `None` if the mirror created the topic.
     pub start_epoch: Option<LeaderEpoch>,
     /// Batches from this leader epoch on were written in this cluster. `None` before the cutover.
     pub own_epoch: Option<LeaderEpoch>,

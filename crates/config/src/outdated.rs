@@ -58,7 +58,8 @@ pub fn topic_problem(name: &str, text: &str) -> Option<String> {
 /// Returns the values to validate when a resource changes from `before` to `after`.
 ///
 /// These are the changed values, plus the unchanged ones that are valid, because some values constrain each
-/// other. For brokers, the unchanged values are left out, because they are checked through the layers.
+/// other. For brokers, the unchanged values are left out, because `validate_broker_change` checks those
+/// constraints on the broker's merged configuration.
 pub fn to_check(scope: Scope, before: &Overrides, after: &Overrides) -> Overrides {
     let mut values = after.clone();
     values.retain(|name, text| {

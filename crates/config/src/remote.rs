@@ -1,5 +1,11 @@
 //! Settings of tiered storage (KIP-405): the object store, the limits on remote reads and uploads, and the
-//! metadata topic.
+//! metadata topic `__remote_log_metadata`.
+//!
+//! Kafka implements tiered storage with two Java plug-ins, whose settings have their own prefixes: a remote
+//! storage manager (`rsm.config.`) and a remote log metadata manager (`rlmm.config.`). Ottla has both
+//! functions built in, and only needs `ottla.remote.storage.url`. So that a cluster can keep its
+//! configuration when it migrates, Ottla also reads the settings of Aiven's storage plug-in and of Kafka's
+//! topic-based metadata manager, through [`PlugIn`].
 
 mod aiven;
 mod store;
@@ -64,8 +70,8 @@ fields! {
         cache_bytes: u64 = "ottla.remote.cache.bytes";
         /// -1 for no limit.
         copy_max_delay_ms: i64 = "ottla.remote.copy.max.delay.ms";
-        /// True if the operator has set the delay explicitly. Only then can it shorten the copy lag of a
-        /// topic.
+        /// True if the operator has set `ottla.remote.copy.max.delay.ms` explicitly. Only then can it force
+        /// an upload earlier than a topic's `remote.copy.lag.*` settings allow.
         copy_max_delay_is_set: bool = { from.number_if_set("ottla.remote.copy.max.delay.ms").is_some() };
         scrub_interval_ms: i64 = "ottla.remote.scrub.interval.ms";
         /// 0 deletes objects at once.
@@ -154,7 +160,8 @@ pub(crate) enum PlugInKey {
     Ignored(&'static str),
 }
 
-/// Returns how Ottla treats a setting with the prefix of a plug-in. `None` if the setting is unknown.
+/// Returns how Ottla treats a setting with the prefix of a plug-in, so that startup can warn about those
+/// without an effect. `None` if the setting is unknown.
 pub(crate) fn plug_in_key(settings: &Settings, name: &str) -> Option<PlugInKey> {
     let behind = |plug_in: PlugIn<'_>| name.strip_prefix(plug_in.prefix);
     let of_store = behind(PlugIn::of_store(settings)).and_then(aiven::key);
@@ -199,7 +206,8 @@ fn default_text(name: &str) -> &'static str {
 /// The settings of one of Kafka's two tiered storage plug-ins: the remote storage manager or the remote log
 /// metadata manager. Dynamic configs cannot change them.
 ///
-/// These keys are not in the table, so their values are treated as secrets and errors never quote them.
+/// These keys are not in Ottla's table of known keys, which says what is a password. All their values are
+/// therefore treated as secrets, and errors never quote them.
 #[derive(Clone, Copy)]
 struct PlugIn<'a> {
     settings: &'a Settings,

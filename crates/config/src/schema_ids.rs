@@ -1,9 +1,19 @@
-//! The [state](crate::state) in which the schema registry reserves schema ids (ADR 0075).
+//! The record of used schema ids that Ottla's schema registry keeps in the cluster metadata (ADR 0075).
 //!
-//! The registry records each id in the cluster metadata before it writes the schema to its topic, so that it
-//! can detect lost records and does not assign their ids again. The types are in this crate because backup
-//! and restore read this state too, and because the controller protects the registry's topic once the state
-//! exists.
+//! Kafka records refer to their schema by its id, so an id must never be assigned to a second schema, even if
+//! the registry's topic `_schemas` loses records. Ids are counted per *context*, which is a namespace of the
+//! registry, and each context has an [`IdReservation`] in a hidden dynamic config (see
+//! [state](crate::state)):
+//!
+//! 1. The registry updates the reservation before it writes a schema with a new id to the topic.
+//! 2. If the topic has fewer ids than the reservation says, it has lost records. The registry then writes an
+//!    *id marker* to the topic: a placeholder record with an id above the reserved ones, from which counting
+//!    continues. A marker also preserves the highest id when its schema is permanently deleted.
+//! 3. The reservations in a backup may lack the newest ids too, so restoring a cluster from a backup raises
+//!    [`SKIPPED`], and every context skips that many more ids.
+//!
+//! The types are in this crate because backup and restore read this state too, and because the controller
+//! protects the registry's topic once the state exists.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,19 +35,20 @@ pub fn is_used(defaults: &Overrides) -> bool {
     !keys_with(defaults, PREFIX).is_empty()
 }
 
-/// The id reservations of one schema context.
+/// A summary of the ids that one context has used, which the registry compares with the contents of its
+/// topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdReservation {
     /// The value of [`SKIPPED`] when this entry was stored.
     pub skipped: i32,
-    /// The highest id.
+    /// The highest id that is reserved.
     pub highest: i32,
-    /// The id of the context's marker record, or 0 if it has none. Ids up to this one are never assigned
-    /// again.
+    /// The id of the context's id marker, or 0 if it has none. Ids up to this one are never assigned again.
     pub mark: i32,
     /// The number of ids in use above `mark`.
     pub count: usize,
-    /// The id whose reservation stored this entry, with the fingerprint of its schema.
+    /// The most recently reserved id, with the fingerprint of its schema. Its record may still be in flight,
+    /// so its absence from the topic does not prove a loss.
     pub last: Option<(i32, String)>,
 }
 

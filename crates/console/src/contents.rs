@@ -60,7 +60,8 @@ impl OffsetRanges {
     }
 }
 
-/// Returns the groups that have a position in a topic, each with its lag there.
+/// Returns the groups that consume a topic, each with its lag there. The lag of a share group is added up
+/// from `queues`, in which each broker reports the share partitions that it leads.
 pub(crate) fn group_lags<'a>(reports: &'a BrokerResponses<Report>, topic: &str) -> BTreeMap<&'a str, i64> {
     let mut lags = BTreeMap::new();
     for group in reports.all().flat_map(|report| &report.groups) {

@@ -1,5 +1,9 @@
-//! The chart samples of all brokers. The console keeps those that it has seen, because a broker loses its
-//! samples when it stops.
+//! Combines the brokers' load samples into the cluster-wide series that the console's charts show.
+//!
+//! Every 10 seconds, at times on which all brokers agree, each broker records a [`LoadSample`] of its
+//! traffic, latency and lag. It keeps these for an hour, but loses them when it stops, so the console keeps
+//! the samples that it has seen. A sum that lacks a broker's sample would look like a drop in load, which is
+//! why [`History::coverage`] tells the charts at which times the samples are complete.
 
 use std::collections::BTreeMap;
 
@@ -31,13 +35,14 @@ impl History {
     }
 
     /// Returns for each sample time whether it is complete: every broker that was running then has a sample
-    /// for which `is_usable` is true.
+    /// for which `is_usable` is true. Each sample records how many brokers were unfenced at its time.
     pub(crate) fn coverage(&self, now: u32, is_usable: fn(&LoadSample) -> bool) -> BTreeMap<u32, bool> {
         let is_complete = |samples: &BTreeMap<NodeId, LoadSample>| {
             samples.values().all(|sample| is_usable(sample) && sample.brokers <= samples.len())
         };
         let all = self.0.iter().map(|(time, samples)| (*time, is_complete(samples)));
-        // Some brokers may still be taking the newest sample.
+        // An incomplete time within the last interval is left out instead of being shown as a gap, because
+        // some brokers may still be taking that sample.
         all.filter(|(time, is_complete)| *is_complete || now.saturating_sub(*time) >= SAMPLE_SECONDS)
             .collect_tree()
     }

@@ -1,15 +1,24 @@
-//! Divides the console's memory pool among its uses (ADR 0066).
+//! Keeps the web console within its memory limit, so that browsing cannot exhaust the memory of the node that
+//! it runs in (ADR 0066).
 //!
-//! A page that needs much memory reserves a [`Reservation`] before it runs, and a large rendered page stays
-//! accounted for until the browser has read it. So that a stalled browser cannot hold that memory forever,
-//! its page is dropped when another page needs the space.
+//! The console gets a fixed part of the node's memory (its memory pool), which [`Memory`] divides as shown
+//! below. A *page* here is one HTTP request, from the Kafka requests that it makes to the HTML that it
+//! returns.
 //!
-//! | Sixteenths | Use |
+//! 1. Before a page runs, `server/scheduling.rs` obtains a [`Reservation`] for it from [`Memory::reserve`],
+//!    if it shows records or schemas or is known to read large responses from the brokers. Other pages run
+//!    without one, but are restarted with one if their responses exceed a small [`ResponseBudget`].
+//! 2. While the page runs, the record batches that it fetches take their bytes from [`Memory::fetches`].
+//! 3. Once the page is rendered, [`Memory::body`] keeps a reservation for a large result until the browser
+//!    has read it. So that a stalled browser cannot hold that memory forever, its result is dropped, and its
+//!    download fails, when another page needs the space.
+//!
+//! | Sixteenths of the pool | Use |
 //! |--:|---|
 //! | 3 | fetched batches |
 //! | 5 | the one batch that is being decompressed |
-//! | 6 | reservations of large pages and of pages with records, and unsent pages; with a registry, 1 is for schemas |
-//! | 2 | the other responses that small pages read |
+//! | 6 | reservations; if there is a schema registry, 1 of these 6 goes to the schema cache instead |
+//! | 2 | the responses that pages without a reservation read |
 
 mod response_budget;
 
@@ -56,7 +65,8 @@ pub(crate) struct Memory {
     fetch_limit: usize,
     /// Maximum total bytes of reservations, which include those of unsent pages.
     pub page_limit: usize,
-    /// Total bytes by which all [`ResponseBudget`]s exceed their reservations.
+    /// Total bytes of broker responses that running pages hold beyond their reservations. It only serves to
+    /// report the usage.
     pub unreserved_response_bytes: Arc<AtomicUsize>,
     /// Total bytes of all reservations. Pages that need memory wait for it to change.
     reserved_bytes: watch::Sender<usize>,
@@ -106,7 +116,8 @@ impl Memory {
     }
 
     /// Waits until `bytes` can be reserved. A very large page reserves the whole limit and therefore runs
-    /// alone. The caller must not hold another reservation.
+    /// alone. The caller must not hold another reservation, because it could end up waiting for its own
+    /// memory.
     pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
         let bytes = bytes.min(self.page_limit);
         let _queue_guard = self.reservation_queue.lock().await;
@@ -131,7 +142,8 @@ impl Memory {
         pages.any(|page| page.lock().take_if(|page| page.last_read.elapsed() >= GRACE).is_some())
     }
 
-    /// Reserves `bytes` at once, even if that exceeds the limit.
+    /// Reserves `bytes` at once, even if that exceeds the limit, as it may for a rendered page that is
+    /// already in memory.
     fn take(&self, bytes: usize) -> Reservation {
         self.reserved_bytes.send_modify(|used| *used += bytes);
         Reservation { bytes, used: self.reserved_bytes.clone() }

@@ -1,4 +1,17 @@
-//! One request of a browser, and the reply to it.
+//! The input and output of the web console's page handlers. A handler gets a [`Request`], and returns a
+//! [`Reply`] or a [`PageError`].
+//!
+//! A request holds the URL parameters, the form and the logged-in user, and creates the Kafka clients through
+//! which the page talks to the cluster. These clients connect to the inter-broker listener with this node's
+//! credentials, and then send `OttlaActAs`, which makes the broker apply the user's ACLs to the connection.
+//! That request is signed with keys from the metadata log, which proves that it comes from a node.
+//!
+//! | Client | Acts as | Memory for its responses |
+//! |---|---|---|
+//! | `client` | the user | the page's [`ResponseBudget`], beyond which the page is restarted with more |
+//! | `fetcher` | the user | a pool for fetched batches, which all pages share |
+//! | `new_client` | the user | not accounted for |
+//! | `client_of_node` | this node | the page's [`ResponseBudget`] |
 
 use std::{
     str::FromStr,
@@ -167,7 +180,8 @@ impl Request {
         }
     }
 
-    /// Returns a copy of the request for one attempt to render its page.
+    /// Returns a copy of the request for one attempt to render its page. A page that exceeds its
+    /// `response_budget` is attempted again with a larger one.
     pub(crate) fn begin(
         &self,
         connection: watch::Sender<()>,
@@ -302,8 +316,9 @@ impl Request {
         let listener =
             |id| image.broker(id)?.listener(&dependencies.listener).filter(|at| at.security_protocol == own);
         let address = |id| listener(id).map(|at| (at.host.clone(), at.port));
-        // This node's own signing key comes first, because it stays valid as long as any job of this console
-        // runs.
+        // The signing keys are the random incarnation ids of nodes. This node's key comes first, because only
+        // the first few are used, and another node's key becomes invalid if that node restarts during a long
+        // job.
         let others = brokers.iter().map(|broker| broker.id).filter(|id| *id != own_id);
         let signers: Vec<_> = [own_id].into_iter().chain(others).collect();
         let peers = PeerOptions {

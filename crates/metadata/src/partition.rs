@@ -85,8 +85,9 @@ impl Partition {
             && self.adding_replicas == self.removing_replicas
     }
 
-    /// True if a reassignment is only waiting for the leader to sync its log to disk before it removes
-    /// replicas (docs/adr/0024).
+    /// True if a reassignment is only waiting for the leader to fsync its log. Unlike Kafka, Ottla's
+    /// controller removes replicas only after one of the remaining replicas has the records on disk
+    /// (docs/adr/0024).
     pub fn reassignment_awaits_fsync(&self) -> bool {
         let is_ready = |node: &NodeId| self.is_in_sync(*node) || self.removing_replicas.contains(node);
         !self.removing_replicas.is_empty()
@@ -105,7 +106,8 @@ impl Partition {
         self.isr.contains(&node)
     }
 
-    /// True if `node` can win a clean election, in which case it must retain all committed records.
+    /// True if `node` is in the ISR or the ELR. It can then win a clean election, so it must retain all
+    /// committed records.
     pub fn is_eligible(&self, node: NodeId) -> bool {
         self.is_in_sync(node) || self.elr.contains(&node)
     }

@@ -1,8 +1,13 @@
-//! Remembers recently deleted topics.
+//! Remembers recently deleted topics, as a part of the metadata image.
 //!
 //! A topic that is missing from an image has not necessarily been deleted, because the image may be outdated.
 //! Brokers therefore delete a topic's objects from remote storage only if its deletion is recorded here
-//! (docs/adr/0040).
+//! (docs/adr/0040). Applying a `RemoveTopicRecord` adds an entry. Kafka's snapshots have no record for a
+//! deleted topic, so Ottla stores the entries in a tagged field of a `NoOpRecord`.
+//!
+//! Unlike Kafka, Ottla can *undelete* a topic: it recreates the topic with its old id, which removes the
+//! entry. Each entry has the highest epoch that the topic had, because the controller requires an undeleted
+//! topic to begin above that epoch.
 
 use bytes::{Buf, BufMut};
 use ottla_codec::persisted::metadata::NoOpRecord;
@@ -45,9 +50,9 @@ impl RemovedTopics {
         self.removals
     }
 
-    /// Returns a counter that changes when a deleted topic is recreated with its old id. The node must then
-    /// write a snapshot, because Kafka loses the topic if it replays the deletion and the recreation
-    /// together.
+    /// Returns a counter that changes when a topic is undeleted. The node must then write a snapshot, because
+    /// Kafka, if it were started on this node's metadata log, would lose the topic by replaying the deletion
+    /// and the recreation together.
     pub fn recreations(&self) -> u64 {
         self.recreations
     }

@@ -1,4 +1,16 @@
-//! Authenticates the clients of listeners with SASL. The rules are in `ottla_security_core::sasl`.
+//! Authenticates the clients of listeners with SASL.
+//!
+//! Until a client has authenticated, and again while it re-authenticates, the router passes its frames to
+//! [`Authenticator::serve`] instead of to the handlers of the APIs. This file decodes these frames and
+//! encodes the responses, while `ottla_security_core::sasl` implements the mechanisms. The connection's
+//! [`Stage`] says which frame must come next:
+//!
+//! 1. `Handshake`: a SaslHandshake, which selects the mechanism.
+//! 2. `Token`: the mechanism's messages (*tokens*), each in a SaslAuthenticate request. After version 0 of
+//!    SaslHandshake the stage is `RawToken` instead, in which tokens have no Kafka header.
+//! 3. `Requests`: the client has authenticated, and the router serves its requests.
+//!
+//! A failed step or an unexpected request closes the connection after a delay.
 
 pub(crate) mod passwords;
 

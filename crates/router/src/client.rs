@@ -1,4 +1,8 @@
 //! Per-connection state about a client, most of which is learned from its requests.
+//!
+//! Handlers reach the [`ClientState`] through their `RequestContext`, and use it for anything that must
+//! outlive one request: the client's software, a pause that a quota has imposed, or cleanup for when the
+//! connection closes.
 
 pub(crate) mod telemetry_client;
 
@@ -28,7 +32,8 @@ pub struct ClientState {
     counts: Arc<SoftwareCounts>,
     listener: Arc<str>,
     software: OnceLock<ClientSoftwareGuard>,
-    /// The user and browser on whose behalf a console sends requests (ADR 0034).
+    /// Set if this is a connection of Ottla's web console, to the user and browser on whose behalf it sends
+    /// requests (ADR 0034).
     pub(crate) user: OnceLock<Box<ConsoleUser>>,
     at_close: Mutex<[Option<AtClose>; 2]>,
     /// Monotonic time in milliseconds until which the client's next request must wait.
@@ -37,8 +42,10 @@ pub struct ClientState {
     open_until: AtomicI64,
     has_verified_node: AtomicBool,
     is_proxied: AtomicBool,
-    /// Monotonic time in milliseconds until which the client may retry a batch that was rejected for lack of
-    /// memory. Set only if the broker has not recorded which batch that was.
+    /// Monotonic time in milliseconds until which Produce requires new producers on this connection to start
+    /// at sequence 0. It is set when a batch is refused for lack of memory and the broker does not remember
+    /// which one. Accepting the producer's next batch would make the client consider the refused one written
+    /// too.
     pub(crate) unknown_refusals_until: AtomicI64,
 }
 
@@ -82,7 +89,8 @@ impl ClientState {
         self.has_verified_node.load(Ordering::Relaxed)
     }
 
-    /// Records that the client has reported a different source port than the one this node sees.
+    /// Records that the client is behind a proxy, because the source port that it reported in ApiVersions
+    /// differs from the one that this node sees. Only other nodes report their port.
     pub(crate) fn set_proxied(&self) {
         self.is_proxied.store(true, Ordering::Relaxed);
     }

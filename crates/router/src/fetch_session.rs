@@ -1,10 +1,20 @@
-//! Fetch sessions (KIP-227).
+//! The broker's table of fetch sessions (KIP-227).
 //!
 //! A session remembers the partitions that a client fetches, so that requests list only the partitions that
 //! have changed, and responses contain only those with new records, new offsets or errors. The handler also
 //! skips reading the partitions that cannot have anything new (docs/adr/0055).
 //!
-//! This module does no I/O: the Fetch handler reads the replicas, and passes in the results and the time.
+//! This module does no I/O. The Fetch handler calls [`FetchSessions::begin`], reads the partitions in the
+//! returned [`FetchPlan`], and continues according to the plan's [`Mode`], which follows from the request's
+//! session epoch:
+//!
+//! - Epoch -1 (`Sessionless`) ends the session that the request names, if any. Nothing else is recorded.
+//! - Epoch 0 (`Full`) also ends the named session. After reading, the handler calls `create` with the
+//!   results, which starts a new session if there is capacity for it.
+//! - Any other epoch (`Incremental`) continues a session, and `begin` applies the request's changes to it.
+//!   After reading, the handler passes the results to `SessionRef::select`, which returns the partitions to
+//!   send.
+//!
 //! Each session has its own lock, and the table of all sessions changes only when a session is created or
 //! removed.
 
@@ -48,11 +58,12 @@ const MAX_SESSION_BYTES: usize = 64 << 20;
 /// Limits of [`FetchSessions`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionLimits {
-    /// `max.incremental.fetch.session.cache.slots`.
+    /// Maximum number of sessions: `max.incremental.fetch.session.cache.slots`.
     pub(crate) slots: usize,
     /// Maximum memory in bytes of all sessions. At this limit, sessions can neither be created nor grow.
     pub(crate) bytes: usize,
-    /// Interval in milliseconds at which all partitions of a follower's session are read.
+    /// Interval in milliseconds at which all partitions of a follower's session are read, even if unchanged,
+    /// because the leader treats each read as a sign that the follower is alive.
     pub(crate) full_check_interval_ms: i64,
 }
 
@@ -103,8 +114,8 @@ impl FetchSessions {
     ///
     /// # Errors
     /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or `FETCH_SESSION_TOPIC_ID_ERROR`. The
-    /// response then has this error, session id 0 and no topics. A session that needs too much memory ends
-    /// with the first of these errors.
+    /// response then has this error, session id 0 and no topics. A session that would need too much memory is
+    /// removed, and the request gets `FETCH_SESSION_ID_NOT_FOUND`.
     pub(crate) fn begin(
         &self,
         request: &SessionRequest,

@@ -83,8 +83,9 @@ impl GatherEncoder {
             frame.0.push(part);
         }
         if frame.0.is_empty() {
-            // Two parts make the memory accounting treat this as a response with records, which other
-            // responses cannot displace.
+            // Split off the length, so that even a frame without records has two parts. The network layer
+            // charges frames with several parts to the memory budget for fetch responses, which the responses
+            // of other APIs cannot use up.
             frame.0.push(FramePart::Bytes(rest.split_to(4)));
         }
         frame.0.push(FramePart::Bytes(rest));

@@ -3,7 +3,16 @@
 //!
 //! A client that exceeds its quota gets its response immediately, together with a throttle time, and no
 //! further requests are read from its connection until that time has passed. The rules are in
-//! [`ottla_security_core::quotas`].
+//! [`ottla_security_core::quotas`]. This file applies them to each request:
+//!
+//! 1. The router gets the quotas for the request's user and client id from the [`QuotaMeter`], as a
+//!    [`MeteredClient`] that is cached per connection.
+//! 2. It creates a [`Charge`] for the request, which handlers find in the `RequestContext`. The size of a
+//!    Produce request is charged at this point.
+//! 3. The handlers of Fetch and ShareFetch charge the bytes that they return, and the router charges the time
+//!    spent in the handler to the request quota.
+//! 4. [`Charge::throttle`] writes the longest of the resulting throttle times into the response, and pauses
+//!    the connection.
 
 use std::{
     sync::{

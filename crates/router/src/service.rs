@@ -1,7 +1,17 @@
 //! Dispatches each request to its handler.
 //!
-//! The router first checks that the client has authenticated and that the request's version is supported. An
-//! invalid request closes the connection, and the [`ClosingLog`] logs the reason.
+//! The network layer passes every request frame to the [`Router`], through the trait [`FrameService`]. A
+//! frame goes through these methods in order:
+//!
+//! 1. `call` closes the connection if the client keeps sending requests that are meant for another broker
+//!    (`wrong_broker.rs`), and passes the frames of a SASL exchange to the [`Authenticator`].
+//! 2. `route_unless_self_fenced` closes the connections of clients while the broker is *self-fenced*, that
+//!    is, while it has found itself isolated from the cluster. This makes them turn to other brokers.
+//! 3. `route` parses the header, looks up the API in the [`DispatchTable`], and checks the version.
+//! 4. `serve` builds the [`RequestContext`], calls the handler, charges quotas, records metrics, and converts
+//!    the handler's [`Reply`] for the network layer.
+//!
+//! An invalid request closes the connection, and the [`ClosingLog`] logs the reason.
 
 use std::{sync::Arc, time::Duration};
 
@@ -94,7 +104,7 @@ impl Router {
         self
     }
 
-    /// Makes the router close client connections while the broker of these replicas is self-fenced (ADR
+    /// Makes the router close client connections while the broker that owns `replicas` is self-fenced (ADR
     /// 0048), and the connections of clients that mistake it for another broker (ADR 0046).
     #[must_use]
     pub fn self_fencing_with(self, replicas: Arc<ReplicaManager>) -> Self {
@@ -118,6 +128,8 @@ impl Router {
         // DEBUG is enough, because all clients are affected alike and the broker has already logged the
         // cause.
         debug!("Closing the connection of {}: this broker is isolated from the cluster", session.peer);
+        // End with a TCP reset, because franz-go takes an orderly close before its first response for a
+        // misconfiguration, and does not retry.
         ottla_net::reset_own_connection();
         CallOutcome::Close
     }
@@ -216,8 +228,8 @@ impl Router {
         let arrived = self.clock.monotonic();
         session.cancels_on_disconnect = key == api::LIST_OFFSETS;
         let mut relays = Vec::new();
-        // After OttlaActAs, the connection has the identity of a console user, and its node counts as a
-        // relay.
+        // With the private API OttlaActAs, a node's web console has switched this connection to the identity
+        // of one of its users. The node is recorded as having relayed the request.
         if let Some(user) = session.client.user.get() {
             session.principal = Some(user.principal.clone());
             session.peer = user.address;
@@ -342,8 +354,8 @@ impl FrameService for Router {
         session.client.stays_open(self.clock.ticks())
     }
 
-    // A pending ShareFetch of a dead consumer would otherwise acquire records and use up their delivery
-    // attempts.
+    // Requests on a connection with a share session are canceled too, because a pending ShareFetch of a dead
+    // consumer would otherwise acquire records and use up their delivery attempts.
     fn cancels_on_disconnect(&self, session: &Session) -> bool {
         session.cancels_on_disconnect || session.client.has_at_close(CloseCallbackKind::ShareSessions)
     }
@@ -362,8 +374,9 @@ impl FrameService for Router {
             |(key, version, _)| self.table.get(key).filter(|api| api.served.versions.contains(&version));
         let Some(entry) = request_header.and_then(served) else { return WorkClass::Quick };
         match entry.work(frame) {
-            // Without an authorizer, every client counts as a node. Produce is excluded because nodes never
-            // produce.
+            // Large requests of other nodes get their own class, so that they never wait behind those of
+            // clients. Without an authorizer every client counts as a node, so Produce, which nodes never
+            // send, is excluded explicitly.
             WorkClass::Large if entry.served.key != api::PRODUCE && self.is_node(session) => {
                 WorkClass::Cluster
             }

@@ -1,10 +1,18 @@
-//! Applies each new metadata image on this node: first to the replicas, then to the coordinators, and only
-//! then publishes it to the request handlers. A handler that sees a topic in the image therefore also finds
-//! its replicas.
+//! Applies each new metadata image to the components of this node, like Kafka's metadata publishers.
 //!
-//! Applying an image can block on disks and locks, and neither the quorum nor the metadata fetcher may wait
-//! for that, so a broker does it on a dedicated thread. If several images arrive while the thread is busy, it
-//! applies only the newest (ADR 0052).
+//! Images come from the Raft quorum on a controller, and from the metadata fetcher on other nodes. Neither
+//! may be blocked, but applying an image to a broker can wait for disks and locks. The work therefore has two
+//! steps:
+//!
+//! 1. [`Applier::publish`] runs on the caller's thread. It updates the ACLs and quotas, and stores the image
+//!    in `newest`, which the controller's request handlers read.
+//! 2. `Applier::apply` passes the image to the replicas, the coordinators and the dynamic configuration, and
+//!    only then stores it in `applied`, which the broker's request handlers read. A handler that sees a topic
+//!    in the image therefore also finds its replicas.
+//!
+//! On a broker, step 2 runs on a dedicated thread, and begins only after the broker has registered
+//! ([`Applier::start_applying`]). If several images arrive while that thread is busy, it applies only the
+//! newest (ADR 0052). A node that is only a controller has no replicas, so it runs step 2 within step 1.
 
 mod replicas;
 
@@ -57,15 +65,17 @@ pub(crate) struct Applier {
     /// The latest image, whether or not it has been applied, whereas `applied` holds the latest applied one.
     /// The controller uses this one, because it must not wait for a broker in the same process.
     pub(crate) newest: Arc<ImageCell>,
-    /// Identifies this run of the process in the controller's registration.
+    /// The random id with which this process registers as a controller. It is new after each startup.
     pub(crate) incarnation: Uuid,
 }
 
 #[derive(Default)]
 struct PublishState {
-    /// True once images may be applied.
+    /// True once images may be applied: from the beginning on a controller-only node, and after
+    /// `start_applying` on a broker.
     may_apply: bool,
-    /// True once this node's settings have passed the check against those of the restored cluster.
+    /// Only for a cluster that was restored from a backup: true once this node's security settings were found
+    /// to be no weaker than that cluster's.
     restore_settings_checked: bool,
     /// Tells whether the authorizer may use the ACLs of the images.
     acl_readiness: AclReadiness,
@@ -112,6 +122,8 @@ impl Applier {
     /// a controller needs them before the broker in this process is registered.
     pub(crate) fn publish(&self, image: Arc<Image>) {
         let mut state = self.publish_state.lock();
+        // `restored::AT` marks a cluster that was restored from a backup. A node with weaker security
+        // settings would expose the restored data, so it must not run.
         if !state.restore_settings_checked && restored::AT.is_set(image.configs.broker_default()) {
             let config = self.config.borrow().clone();
             join_check::check_start(&config, &image).unwrap_or_else(|why| halt(&why));
@@ -125,8 +137,8 @@ impl Applier {
             state.quotas = quotas.clone();
         }
         if state.may_apply {
-            // Count here, where no image is skipped. Across skipped images, a clean election can look
-            // unclean.
+            // Count unclean elections here rather than in `apply`, which may skip images. A new leader that
+            // joined the ISR in a skipped image would look as if it had been elected from outside the ISR.
             let changed = TopicsDelta::between(&self.newest.load(), &image).changed;
             self.metrics
                 .unclean_elections

@@ -1,7 +1,19 @@
 //! The broker role of a node: replicas, coordinators, and the listeners for clients and other brokers.
 //!
-//! Startup has three stages: [`LoadedBroker::load`] recovers the logs, [`BrokerRole::join`] registers the
-//! broker and waits until it is unfenced, and [`BrokerRole::serve`] accepts clients.
+//! This file only creates the broker's components and connects them. `Server` takes it through these stages,
+//! each of which has its own type:
+//!
+//! 1. [`LoadedBroker::load`] recovers the logs and creates the coordinators, without any metadata.
+//! 2. [`BrokerRole::join`] starts tiered storage and replication, registers with the controller, applies the
+//!    metadata up to that registration, and waits until the broker is unfenced.
+//! 3. [`BrokerRole::serve`] builds the request router, accepts clients, and starts the background services:
+//!    heartbeats, detection of network isolation, cluster mirroring, the partition balancer, and backups to
+//!    object storage.
+//! 4. [`ServingBroker::stop`] stops those services, performs the controlled shutdown, and closes the
+//!    listeners, coordinators and logs.
+//!
+//! A *restore test* is a temporary cluster that was restored from the bucket of another one, which may still
+//! be running. It only reads the bucket, so it starts no backups.
 
 use std::{sync::Arc, time::Duration};
 
@@ -128,8 +140,11 @@ impl BrokerRole {
         loaded.replicas.set_broker_epoch(registration.epoch());
         applier.wait_for_registration(config.node_id, registration.epoch()).await;
         dynamic_configs::check(config, &applier.newest.get()).map_err(anyhow::Error::msg)?;
+        // Compare the clock with those of other nodes before the broker writes any timestamp.
         node.network_watch.check_clock(controller).await;
         if let Some(tiering) = &tiering {
+            // A topic that is not tiered in the metadata but is described in the bucket suggests that the
+            // metadata is outdated, which the replicas must know before their first image.
             tiering.check_untiered_topics(&applier.newest.get()).await;
         }
         applier.start_applying().context("Starting the thread that applies the metadata")?;
@@ -137,8 +152,8 @@ impl BrokerRole {
         // if dynamic configs override them.
         let current = applier.config().borrow().clone();
         security.update(current).await;
-        // The controller must know the replicas' log directories before the broker is unfenced. Otherwise it
-        // could not re-elect a replica that was offline.
+        // Wait until the controller knows which log directory holds each replica. Otherwise, when it unfences
+        // the broker, it could not re-elect a replica that was offline.
         let _ = tokio::time::timeout(DIR_ASSIGNMENT_TIMEOUT, loaded.replicas.dirs_assigned()).await;
         registration.unfence().await;
         Ok(Self { loaded, registration, bound, advertised, tiering })
@@ -169,6 +184,8 @@ impl BrokerRole {
             ControllerForwarder::new(controller.clone(), &config, settings::internal_topics(&config));
         let forwarder = Arc::new(forwarder);
         forwarder.create_topic_for(&coordinators.all.share_state_client);
+        // Ceilings are upper bounds on the assigned schema ids. They are stored in the bucket, so that a
+        // cluster that is restored from an older backup does not assign an id again.
         let schema_id_ceilings = IdCeilings::new(&config, self.tiering.clone(), image.clone()).map(Arc::new);
         let registry =
             schema_registry::start(node, &self.loaded, controller, schema_id_ceilings.clone(), registry_port);
@@ -241,6 +258,8 @@ impl BrokerRole {
         let listeners = OpenListeners::serve(server, std::mem::take(&mut self.bound), context);
         let interval = millis(config.broker_heartbeat_interval_ms);
         let heartbeats = self.registration.clone().start_heartbeats(interval, dirs);
+        // Makes the broker fence itself if it is isolated from the cluster, so that its clients move to the
+        // new leaders.
         let connectivity = connectivity::start(ConnectivityContext {
             replicas: replicas.clone(),
             image,

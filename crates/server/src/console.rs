@@ -1,4 +1,12 @@
-//! Connects the web console to the components of this node.
+//! Connects the console, Ottla's built-in web UI, to the components of this node.
+//!
+//! - [`dependencies`] and [`start`] set up the console on a node where it is enabled. The console reaches the
+//!   brokers as a Kafka client, through the inter-broker listener.
+//! - [`reporter`] is needed on every node, because a console shows the whole cluster. It asks each node for a
+//!   *report*, a JSON document with that node's status, through the private API OttlaReport.
+//!
+//! The request selects the sections of the report. One section holds the *decisions*, the latest entries of
+//! the active controller's audit log, which a broker fetches from that controller with [`DecisionsQuery`].
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -62,7 +70,7 @@ pub(crate) fn dependencies(node: &NodeContext, bound: &[BoundListener]) -> Optio
 
 /// Starts the console, and the recording of the metrics history that its charts show.
 pub(crate) async fn start(dependencies: ConsoleDependencies, exporter: &Arc<Exporter>) -> Option<Console> {
-    // The console of another node shows this history, too.
+    // The history is included in this node's reports, so the consoles of other nodes show it too.
     exporter.start_history();
     Console::start(dependencies).await
 }

@@ -164,7 +164,7 @@ fn read_log(
 ) -> Result<Option<usize>, StorageError> {
     let mut last_old_format = None;
     for (at, segment) in segments.iter().enumerate() {
-        // Only the tail is of interest, so the batches are dropped.
+        // Only whether the segment ends in invalid data matters, so the valid batches are dropped.
         let tail = corruption::read(segment, at + 1 == segments.len(), &mut drop)?;
         if tail != SegmentTail::Clean && segment.has_old_format()? {
             last_old_format = Some(at);

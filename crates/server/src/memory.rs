@@ -1,4 +1,12 @@
-//! Applies the memory budget to the process: threads, allocator, free buffers, and metrics (docs/adr/0053).
+//! Derives the limits of the process from its memory budget, and exports the budget as metrics
+//! (docs/adr/0053).
+//!
+//! The *memory budget* is the total memory that a node may use. The configuration divides it into *memory
+//! pools* ([`MemoryPool`]), each of which limits one use, such as queued requests or decompression. Threads,
+//! connections and socket buffers take memory too, so this file scales their number or size with the budget.
+//!
+//! A *buffer pool* is something else: a list of free network buffers that are kept for reuse. A node has up
+//! to three (`BufferPoolOwner`), which share the memory pool `BufferPools`.
 
 use std::sync::Arc;
 
@@ -15,10 +23,10 @@ const PER_WORKER: usize = 32 << 20;
 const PER_THREAD: usize = 512 << 10;
 /// Bytes of budget needed per connection. Clients beyond the limit wait in the listen queue.
 const PER_CONNECTION: usize = 48 << 10;
-/// Socket buffer size in bytes for as many connections as fit into the memory pool for connections. Later
-/// connections may get smaller buffers. Kafka's default is 200 KiB.
+/// Size in bytes of the socket buffers of each of the first connections, which are as many as fit into the
+/// memory pool `Connections` at this size. Kafka's default is 200 KiB.
 const PER_FIRST_SOCKET: usize = 256 << 10;
-/// The budget is divided by this number to get the size of those smaller receive buffers.
+/// The budget is divided by this number to get the size of the socket buffers of each further connection.
 const SMALL_SOCKETS: usize = 4096;
 /// Budget in bytes at and above which the kernel chooses the size of all socket buffers.
 const AUTOTUNE_MIN_BUDGET: usize = 2 << 30;

@@ -1,4 +1,11 @@
-//! The components of a node that its broker, controller and console share.
+//! The components of a node that its broker, its controller and its web console share.
+//!
+//! `Server` builds one [`NodeContext`] during startup, and passes it to the code that starts each of them.
+//! Its methods build the objects that several of them need, such as authenticators and network servers.
+//!
+//! There are two views of the metadata. `applier.newest` is the latest image that the node has received, and
+//! is used by the controller. `image` is the latest one that the broker's replicas and coordinators have
+//! applied, so it can lag behind, and is empty until the broker has registered.
 
 use std::sync::Arc;
 
@@ -33,12 +40,16 @@ pub(crate) struct NodeContext {
     pub(crate) settings: Arc<Settings>,
     pub(crate) cluster_id: Arc<str>,
     pub(crate) image: Arc<ImageCell>,
+    /// Passes each new metadata image to the node's components.
     pub(crate) applier: Arc<Applier>,
     pub(crate) clock: Arc<dyn Clock>,
+    /// Collects and serves the metrics.
     pub(crate) exporter: Arc<Exporter>,
     pub(crate) security: Security,
     pub(crate) network: Arc<Network>,
+    /// What this node knows about the health of the other brokers.
     pub(crate) health: Arc<PeerHealth>,
+    /// Compares this node's clock with those of other nodes, and reports unreachable peers.
     pub(crate) network_watch: Arc<NetworkWatch>,
 }
 
@@ -53,11 +64,12 @@ impl NodeContext {
         settings::peers(&self.config, &self.security.controllers, &self.network)
     }
 
-    /// Returns a function that waits until a change of ACLs or users has been backed up. For a broker's
-    /// listeners, `controller` must be given.
+    /// Returns a function that waits until a change of ACLs or SCRAM users has reached the cluster's backup
+    /// in object storage. Handlers call it before they respond, because a restore from an older backup would
+    /// bring revoked access back. The broker passes `controller`, and the controller passes `None`.
     pub(crate) fn confirm_backup(&self, controller: Option<ActiveController>) -> Option<ConfirmBackup> {
-        // A controller serves requests before the broker in its process applies any image, so it uses the
-        // newest one.
+        // A controller serves requests before the broker in its process has applied any image, so it uses the
+        // newest received image instead of the applied one.
         let image = if controller.is_some() { &self.image } else { &self.applier.newest };
         let backup = Arc::new(AccessBackup::new(&self.config, &self.cluster_id, image, controller)?);
         Some(Arc::new(move |before| backup.clone().confirm(before)))

@@ -51,7 +51,7 @@ fn connections_of(limit: u64) -> u64 {
 }
 
 fn per_dir(left: u64, dirs: u64) -> u64 {
-    // With a few open files the logs still work, but slowly.
+    // Allow at least 8 open segment files, with which the logs still work, although slowly.
     (left.saturating_sub(PROCESS) / dirs.max(1)).saturating_sub(PER_DIR).max(8)
 }
 

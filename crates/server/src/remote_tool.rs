@@ -1,4 +1,15 @@
-//! `ottla remote`: commands that need both the bucket and the running cluster (docs/tiered-storage.md).
+//! `ottla remote`: commands that need both the tiered storage bucket and the running cluster
+//! (docs/tiered-storage.md). The tool opens the bucket with a broker's configuration, and connects to the
+//! cluster as a Kafka client.
+//!
+//! The objects of a deleted topic stay in the bucket for a grace period. `list` shows the topics in the
+//! bucket, `undelete` re-creates a deleted one from its objects, and `purge` has the brokers delete them at
+//! once.
+//!
+//! Only one cluster, the *owner*, may change a bucket. It is named by the newest *claim*, an object in the
+//! bucket, and the command `claim` writes a new one. A cluster that is restored from the bucket keeps the
+//! cluster id, so a claim also names the *incarnation*: the topic id of `__remote_log_metadata`, which is new
+//! after each format and each restore.
 
 mod claim;
 mod topics;
@@ -59,14 +70,14 @@ async fn execute(
     }
 }
 
-/// Fails unless the cluster owns the bucket. Any other cluster, such as a restore test, may lack topics that
-/// the owner still uses, so they would look orphaned.
+/// Fails unless the cluster owns the bucket. Any other cluster, such as one that was restored only as a test,
+/// may lack topics that the owner still uses, and these would wrongly be offered for purging or undeleting.
 async fn require_owner(bucket: &Bucket, client: &Client) -> Result<(), String> {
     let identity = identity(client).await?;
     read_claims(bucket).await?.generation_of(&identity).map(drop)
 }
 
-/// Asks the cluster for the identity with which it claims a bucket.
+/// Asks the cluster for its cluster id and incarnation, by which a claim names it.
 async fn identity(client: &Client) -> Result<ClusterIdentity, String> {
     let cluster = client.cluster_without_retries().await.map_err(|error| error.to_string())?;
     let topics = client.topics().await.map_err(|error| error.to_string())?;

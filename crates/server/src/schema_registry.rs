@@ -1,4 +1,11 @@
-//! Connects the schema registry to the components of this broker.
+//! Connects Ottla's built-in schema registry to the components of this broker.
+//!
+//! The registry serves an HTTP API if `ottla.schema.registry.address` is set. Its port is opened early in
+//! startup ([`bind`]), and served once the broker is unfenced ([`start`]). Every broker starts the component
+//! even without a port, because Produce uses it to validate records against their schemas ([`checks`]).
+//!
+//! The registry's connections take memory and file descriptors from the same process as Kafka's, so this file
+//! also derives their limit from the node's memory budget.
 
 use std::sync::Arc;
 
@@ -40,6 +47,9 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Option<TcpListener>> {
 }
 
 /// Starts the registry and exports its metrics. Without a listener, it only validates produced batches.
+///
+/// `ceilings` stores upper bounds on the assigned schema ids in the bucket, so that a cluster that is
+/// restored from an older backup does not assign an id again.
 pub(crate) fn start(
     node: &NodeContext,
     broker: &LoadedBroker,
@@ -48,6 +58,8 @@ pub(crate) fn start(
     listener: Option<TcpListener>,
 ) -> SchemaRegistry {
     let config = &node.config;
+    // A registry reads and writes the topic `_schemas` by sending the private request OttlaSchemas to its
+    // leader. This handler serves the requests that are addressed to this broker itself.
     let local_handler = OttlaSchemas {
         replicas: broker.replicas.clone(),
         groups: broker.coordinators.all.groups.clone(),

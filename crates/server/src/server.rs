@@ -1,9 +1,23 @@
-//! Starts a node in stages, serves, and shuts down in the reverse order.
+//! Starts a node, serves until it is told to stop, and shuts it down. `main` calls [`Server::run`].
 //!
-//! Each stage is a function that gets the results of the earlier ones. A node is a broker, a controller, or
-//! both in one process. A controller is a member of the metadata quorum, while a node without that role
-//! follows the metadata log with the metadata fetcher. The broker sends its requests to the active controller
-//! through [`ActiveController`].
+//! A node is a broker, a controller, or both in one process. A controller gets the metadata as a member of
+//! the Raft quorum, while a node without that role follows the metadata log as an observer, with the
+//! *metadata fetcher*. Both hand each new metadata image to the [`Applier`], which passes it on to the node's
+//! components. Requests to the active controller, whether it is in this process or another, go through
+//! [`ActiveController`].
+//!
+//! Startup takes these steps:
+//!
+//! 1. Open the log directories, and read this node's dynamic configs from its local copy of the metadata log,
+//!    because they can change the listeners and their certificates.
+//! 2. Load the certificates, bind all ports, and start the *exporter*, which serves the metrics.
+//! 3. On a broker, recover the logs.
+//! 4. Start the quorum member or the metadata fetcher. A controller serves its listeners from here on.
+//! 5. On a broker, register with the controller and wait until the broker is unfenced.
+//! 6. Serve clients, and start the web console.
+//!
+//! Shutdown stops the console, then the broker, and the source of metadata last, because the broker's
+//! controlled shutdown needs the controller and new metadata.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -120,6 +134,8 @@ impl Server {
             let bound = listeners::bind(&config, &loaded.broker, &security).await?;
             anyhow::Ok((security, bound, schema_registry::bind(&config).await?))
         };
+        // Opening the directories has removed their clean-shutdown markers. No partition has been loaded yet,
+        // so put them back on failure, or a port that is in use would cause log recovery at the next startup.
         let (security, bound, registry_port) =
             listeners.await.inspect_err(|_| dirs.restore_clean_markers())?;
         let exporter = Exporter::new(Node {
@@ -148,6 +164,7 @@ impl Server {
         security.follow(applier.config(), exporter.metrics().clone());
         signing_keys::follow(applier.config(), security.keys.clone()).await;
         let endpoints = endpoints::of_controller(&loaded.broker, &endpoints::ports(&bound.controller));
+        // Compares this node's clock with those of other nodes, and reports the peers that it cannot reach.
         let network_watch = NetworkWatch::new(NetworkContext {
             build: build.clone(),
             config: config.clone(),
@@ -255,6 +272,7 @@ impl Server {
             closed = serving.stop(&node).await;
             info!("[BrokerServer id={id}] shut down completed");
         }
+        // Tell the cluster that this controller stops on purpose, so that no node reports it as unreachable.
         controller_registration::announce_stop(node.applier.incarnation, &controller).await;
         controller.close();
         node.applier.stop();

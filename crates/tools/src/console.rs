@@ -1,4 +1,9 @@
-//! Standard output and standard error of a tool.
+//! Standard output and standard error of a command line tool.
+//!
+//! `println!` panics when the reader of a pipe exits, as in `kafka-topics --list | head -1`. The tools
+//! therefore print through a [`Console`], which buffers standard output, remembers the first failed write,
+//! and drops all later output. A long-running tool checks [`Console::is_open`] to know when to stop. Standard
+//! error is not buffered.
 
 use std::{
     fmt::Display,
@@ -102,9 +107,10 @@ pub(crate) fn error(text: &str) {
     let _ = io::stderr().lock().write_all(without_repeats(text).as_bytes());
 }
 
-/// Drops each line that an adjacent line repeats as its suffix, because Java prints the same error as a
-/// message, as an exception and as a cause. The longest line is kept, so that scripts still find the class
-/// and the message.
+/// Removes repetitions of an error message. Tools that imitate Java can print the same error on adjacent
+/// lines: as a message, as an exception with its class, and as a cause. A line is dropped if a neighboring
+/// line ends with `: ` followed by the same text. The longest line thus remains, so that scripts still find
+/// both the class and the message.
 fn without_repeats(text: &str) -> String {
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
     let is_quoted = |at: usize| {

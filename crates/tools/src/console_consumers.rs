@@ -73,7 +73,8 @@ pub(crate) fn end(
     if code == 0 { Ok(()) } else { Err(Exit::code(code)) }
 }
 
-/// Prints the error that stops the consumer. Returns the exit code, which is 0, as in Kafka's tool.
+/// Prints the error that stops the consumer. Returns the exit code, which is 0 despite the error, as in
+/// Kafka's tool.
 pub(crate) fn report_fatal_error(error: &Exception) -> u8 {
     console::error(&format!(
         "ERROR Error processing message, terminating consumer process: \n{}",
@@ -82,7 +83,8 @@ pub(crate) fn report_fatal_error(error: &Exception) -> u8 {
     0
 }
 
-/// Reports that no record arrived within `--timeout-ms`. Returns the exit code.
+/// Reports that no record arrived within `--timeout-ms`, as a `TimeoutException` whose message is Java's
+/// `null`. Returns the exit code.
 pub(crate) fn timed_out() -> u8 {
     report_fatal_error(&Exception::from_code(ErrorCode::REQUEST_TIMED_OUT, Some("null")))
 }
@@ -107,7 +109,9 @@ pub(crate) async fn try_with_timeout<T>(task: impl Future<Output = Result<T>>) -
     timeout(REQUEST_TIMEOUT, task).await.map_or(Ok(None), none_if_retriable)
 }
 
-/// Returns a new member id (KIP-1082). It is valid Base64 of 16 bytes, like those of Java's clients.
+/// Returns a new member id, which the client chooses itself (KIP-1082). Like those of Java's clients, it is
+/// valid Base64 of 16 bytes: 21 random hex digits, which are all Base64 characters, and a final `A`, whose
+/// unused low bits are zero.
 pub(crate) fn member_id() -> String {
     let mut random = random();
     format!("{:016x}{:05x}A", random(), random() >> 44)

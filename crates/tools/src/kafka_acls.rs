@@ -130,8 +130,9 @@ async fn add(client: &Client, options: &ParsedOptions, console: &mut Console) ->
         if !new.is_empty() {
             console.line(format_args!("Adding ACLs for resource `{pattern}`: \n {}\n", show_entries(&new)));
         }
-        // Existing ACLs are sent too. A request only succeeds once the change is in the backup, so an earlier
-        // attempt may have created the ACL but failed before it was backed up.
+        // Existing ACLs are sent again, so that repeating the command is an effective retry. If metadata
+        // backups are enabled, Ottla reports success only after the backup contains the change, so an earlier
+        // attempt may have created the ACL and still have failed.
         requests::create(client, pattern, entries).await?;
     }
     Ok(())

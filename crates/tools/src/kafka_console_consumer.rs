@@ -3,6 +3,10 @@
 //! With a group id, the consumer joins that group and commits offsets, using either the classic protocol or
 //! the consumer protocol of KIP-848, which the code calls modern. Without a group id, it assigns the
 //! partitions to itself.
+//!
+//! A single loop, `ConsoleConsumer::read`, waits for fetch responses and for the timers of heartbeats,
+//! commits and metadata refreshes. Fetching is done by the [`Consumer`] of Ottla's client, which tracks the
+//! position in each partition. The module `group` handles rebalances and commits those positions.
 
 mod classic;
 mod group;
@@ -218,7 +222,8 @@ impl<'a> ConsoleConsumer<'a> {
             ticks.tick().await;
         }
         self.assign().await?;
-        // A classic member learns of new topics and partitions only when it joins.
+        // The periodic refresh finds new topics and partitions. It is disabled for a classic member, for
+        // which `assign` means joining the group again, so such a member only finds them in a rebalance.
         let refreshes = !matches!(self.member, Some(Membership::Classic(_)));
         let mut last_record_at = Instant::now();
         while self.limits.records.is_none_or(|limit| self.printed < limit) {
@@ -256,7 +261,8 @@ impl<'a> ConsoleConsumer<'a> {
         let limit = self.limits.records;
         let skips = self.options.has("skip-message-on-error");
         let Self { consumer, formatter, printed, .. } = self;
-        // The first record of each partition that is still in the console's buffer.
+        // For each partition, the offset of the first record that is still in the console's buffer. These are
+        // the offsets to rewind to if the buffer cannot be written.
         let mut buffered: Vec<(TopicPartition, i64)> = Vec::new();
         let mut formatted = Ok(());
         let consumed = consumer.consume(fetched, &mut |at, FetchedRecord { record, batch, .. }| {
@@ -294,6 +300,7 @@ impl<'a> ConsoleConsumer<'a> {
                 "{at} has no offset {requested}. Reading continues at offset {offset}."
             ));
         };
+        // If the response had such errors, reset out-of-range positions and look up moved leaders.
         consumer.recover(on_reset).await?;
         Ok(self.printed > before)
     }

@@ -1,7 +1,12 @@
 //! `kafka-console-share-consumer`: prints the records of a topic as a member of a share group (KIP-932).
 //!
-//! A record is acknowledged only after it has been written to standard output. Closing a share session
-//! releases all records that were not acknowledged.
+//! Two loops run concurrently on one thread. `Member` sends heartbeats and publishes the assigned partitions.
+//! The read loop takes responses from `Fetcher`, which keeps a share session with each leader of those
+//! partitions, prints the acquired records, and hands their acknowledgements back to `Fetcher`.
+//!
+//! A record is acknowledged only after it has been written to standard output, so that the group gets it
+//! again if the output fails. On exit, the tool closes its share sessions, which releases all records that
+//! were not acknowledged.
 
 mod acquired;
 mod fetcher;
@@ -146,7 +151,8 @@ fn read_acquire_limit(settings: &Settings) -> Result<AcquireLimit> {
     Ok(AcquireLimit { records, is_exact })
 }
 
-/// Rejects an empty group id or topic name up front. If the broker rejected them, the exit code would be 0.
+/// Rejects an empty group id or topic name before any request is sent. If the broker rejected them instead,
+/// that would count as an error while consuming, after which this tool exits with code 0, as Kafka's does.
 fn check_names(group: &str, topic: &str) -> Result<()> {
     if group.is_empty() {
         let text = "You must provide a valid group.id in the consumer configuration.";

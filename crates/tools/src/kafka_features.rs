@@ -229,6 +229,8 @@ async fn update(client: &Client, command: &ParsedCommand, levels: &Levels) -> BT
         _ if command.has("unsafe") => 3,
         _ => 2,
     };
+    // Enabling eligible leader replicas (KIP-966) replaces the `min.insync.replicas` of individual brokers by
+    // one cluster-wide value, which may be lower, so warn the operator.
     if levels.get(ELR_VERSION).is_some_and(|level| *level > 0)
         && let Ok(Some(minimum @ 2..)) = tokio::time::timeout(HINT_TIMEOUT, max_broker_min_isr(client)).await
     {
@@ -238,7 +240,8 @@ async fn update(client: &Client, command: &ParsedCommand, levels: &Levels) -> BT
              --entity-type brokers --entity-default --add-config min.insync.replicas={minimum}"
         ));
     }
-    // The controller names only the first feature with an error.
+    // The controller names only the first feature with an error, so send the features in the same order as
+    // Kafka's tool, to get the same message.
     let ordered = java::map_order(levels.iter().collect::<Vec<_>>(), |(name, _)| name.as_str());
     let request = |_| {
         let updates = ordered.iter().map(|(name, level)| {

@@ -1,13 +1,24 @@
 //! The continuous balancer, which decides when to make a plan, and when the replicas of a failed broker or
 //! log directory count as lost.
 //!
-//! Three rules prevent oscillation:
+//! One broker repeatedly passes a snapshot of the cluster to [`ContinuousBalancer::step`], and sends the
+//! admin requests that it returns. A *plan* is a list of partition moves, which the [`Mover`] carries out a
+//! few at a time. A replica is *lost* once its broker or log directory has been unavailable for
+//! [`Policy::broker_timeout_ms`], and is then recreated on another broker. Each step does the following:
+//!
+//! 1. It determines which brokers and log directories have exceeded that timeout.
+//! 2. It drops the moves that have not started yet, if the brokers have changed.
+//! 3. It lets the mover check the running moves and start further ones.
+//! 4. It begins a plan for lost replicas if there are any, even while other moves are running.
+//! 5. If no plan is running and the delay after the last one has passed, it makes a plan for all goals. While
+//!    the cluster is unhealthy, the mover *pauses*, and that plan is only reported.
+//!
+//! Three rules keep partitions from moving back and forth, but none of them delays the replacement of lost
+//! replicas:
 //!
 //! - Once a plan has been carried out, planning again yields no moves.
 //! - No plan is made until the brokers have been unchanged for one interval.
 //! - A partition moves at most once a day to balance bytes or traffic.
-//!
-//! Lost replicas are replaced regardless of these rules.
 
 mod outages;
 
@@ -54,7 +65,8 @@ pub struct Policy {
 pub struct StepReport {
     /// Requests to send.
     pub actions: Actions,
-    /// New values for the stored [`Outages`]. No move depends on the success of that write.
+    /// New start times of the outages, which the caller must store in the cluster metadata so that they
+    /// survive a failover of the balancer (see [`Outages`]). No move depends on the success of that write.
     pub outages: Option<OutageStarts>,
     /// Progress of the moves. During a pause, it includes the moves of a plan that cannot begin.
     pub progress: Progress,
@@ -121,7 +133,8 @@ impl ContinuousBalancer {
         }
         let mut begun = self.replace_lost(cluster, &goals, policy, now);
         if progress.end.is_none() {
-            // The running moves may have been adopted from an earlier balancer.
+            // Moves are running. If they were adopted from an earlier balancer, no delay was set for them
+            // yet.
             self.pause_ms.get_or_insert(policy.interval_ms);
         } else if let Some(pause_ms) = self.pause_ms.take() {
             ended = progress.end;

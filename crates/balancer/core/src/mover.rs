@@ -1,11 +1,21 @@
 //! Carries out a plan: starts a few moves at a time, throttles them, and elects the new leaders.
 //!
-//! All durable state is in the cluster itself: a new mover recognizes the running moves by the balancer's
-//! entries in the topics' lists of throttled replicas, and adopts them. The mover's process can therefore
-//! exit at any time.
+//! A *move* changes the replicas, log directories or leader of one partition. An operator's command or the
+//! continuous balancer passes the moves of a plan to [`Mover::begin`], where they are *waiting*. It then
+//! calls [`Mover::step`] with one cluster snapshot after another, and sends the returned admin requests,
+//! until [`Progress::end`] is set. Each step does the following:
 //!
-//! Each broker has a limited number of *slots* for concurrent copies, and a move waits until its brokers have
-//! a free one. While the cluster is unhealthy, only [urgent](Move::is_urgent) moves start (see [`Pause`]).
+//! 1. It *adopts* (takes over) reassignments that an earlier mover has started.
+//! 2. It checks the *running* moves, and removes those that have ended.
+//! 3. It starts waiting moves whose brokers have a free *slot*. Slots limit a broker's concurrent copies.
+//! 4. It sets the replication throttles of the running moves, and removes those of ended moves.
+//!
+//! While the cluster is unhealthy, the mover *pauses* (see [`Pause`]) and starts only *urgent* moves. A move
+//! is urgent if it lowers the replication factor or replaces a *lost* replica, which is one whose broker or
+//! log directory the [`Goals`] declare permanently failed.
+//!
+//! All durable state is in the cluster itself: a new mover recognizes the running moves by the balancer's
+//! entries in the topics' lists of throttled replicas. The mover's process can therefore exit at any time.
 
 mod moves;
 mod running;
@@ -67,9 +77,9 @@ pub struct Progress {
 pub struct Mover {
     waiting: VecDeque<Move>,
     running: BTreeMap<TopicPartition, RunningMove>,
-    /// The rate that this mover has last set for each broker; `None` for no limit.
+    /// The throttle rate that this mover has last set for each broker; `None` for no limit.
     rates: BTreeMap<NodeId, Option<u64>>,
-    /// Partitions of this plan whose move was started in a step that failed.
+    /// Partitions whose move this plan tried to start in a step in which a request failed.
     refused: BTreeSet<TopicPartition>,
     end: PlanEnd,
     finished: usize,
@@ -129,10 +139,11 @@ impl Mover {
     }
 
     /// True if the goal is to change a replication factor, and a pause does not delay the moves for that
-    /// goal.
+    /// goal, so that the operator need not be told about the pause.
     #[must_use]
     pub fn ignores_pause(&self, cluster: &Cluster, goals: &Goals) -> bool {
-        // Dropped moves need a new plan, which waits for the running moves of all topics.
+        // If the waiting moves were dropped, a new plan is needed, and that plan waits for the running moves
+        // of all topics, which a pause may affect.
         if self.is_outdated() {
             return false;
         }
@@ -160,8 +171,8 @@ impl Mover {
         self.waiting.retain(|one| one.reason != Reason::Leaders);
     }
 
-    /// Drops the waiting moves, and makes the next steps cancel the running ones. A move that cannot be
-    /// cancelled continues without this mover.
+    /// Drops the waiting moves, and makes the next steps cancel the running ones. A reassignment that cannot
+    /// be cancelled continues in the cluster, and this mover stops tracking it.
     pub fn stop(&mut self) {
         self.drop_waiting(PlanEnd::Stopped);
     }
@@ -172,7 +183,8 @@ impl Mover {
         self.end = self.end.max(end);
     }
 
-    /// Reports that a request of the last step has failed. The request may have taken effect nevertheless.
+    /// Reports that a request of the last step has failed, and puts the moves that this step started back
+    /// into the queue. If the request has taken effect nevertheless, the next step adopts them.
     pub fn on_request_failed(&mut self) {
         self.rates.clear();
         let new: Vec<_> = self.running.extract_if(.., |_, run| run.is_new).collect();
@@ -242,9 +254,11 @@ impl Mover {
         other
     }
 
-    /// Checks the running moves, and removes those that have ended. Returns whether the snapshot lacks one of
-    /// the moves, either because it is stale or because another tool has changed the move, and a partition
-    /// whose move is stuck.
+    /// Checks the running moves, and removes those that have ended. Returns two values:
+    ///
+    /// - Whether the snapshot lacks one of the moves, because it is stale or another tool has changed the
+    ///   move.
+    /// - A partition whose move waits for a lost replica that no broker can replace, if there is one.
     fn check_running(
         &mut self,
         cluster: &Cluster,
@@ -310,6 +324,7 @@ impl Mover {
             let Some(partition) = planned.find(cluster) else { continue };
             let is_unchanged = partition.brokers().eq(planned.from.iter().copied());
             if !is_unchanged && !partition.brokers().eq(planned.to.iter().copied()) {
+                // The replicas have changed since the plan was made.
                 return self.drop_waiting(PlanEnd::Outdated);
             }
             // A change of the replication factor may replace a reassignment that cannot complete.

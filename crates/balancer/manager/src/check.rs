@@ -1,4 +1,14 @@
-//! Decides whether an operator's plan may run.
+//! Decides whether the balancer may carry out the plan for an operator's command, such as a rebalance, a
+//! drain or a change of the replication factor.
+//!
+//! `ottla cluster` and the console call [`check_plan`] before they change anything, so that a hopeless
+//! command fails at once with the reason. While the command runs, each further plan passes through
+//! [`check_goals`].
+//!
+//! The command's [`Goals`] list the brokers to drain (`leaving`) or the new replication factor (`factor`).
+//! While a broker with replicas is down, the balancer *pauses* and starts only *urgent* moves, which lower
+//! the replication factor or replace *lost* replicas, whose broker or log directory was declared permanently
+//! failed.
 
 use ottla_balancer_core::{Cluster, Goals, Move, Pause, Plan, Problem};
 use ottla_types::FirstFew;
@@ -31,8 +41,8 @@ pub(crate) fn is_urgent(cluster: &Cluster, plan: &Plan, goals: &Goals) -> bool {
 }
 
 /// Fails if the plan cannot drain its brokers or change the replication factor. A partial drain is allowed if
-/// it replaces lost replicas, or if only offline partitions would remain. In that case, the check fails for
-/// the next plan instead.
+/// it has urgent moves, or if it has other work and either the broker is down or only offline partitions
+/// would remain. The possible moves are then made first, and this check fails for the next plan.
 pub(crate) fn check_goals(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Result<(), RunError> {
     let blocking = || plan.problems.iter().filter(|it| !matches!(it, Problem::DiskAboveLimit { .. }));
     let reasons = blocking().map(ToString::to_string).collect::<Vec<_>>().join(" ");
@@ -44,7 +54,7 @@ pub(crate) fn check_goals(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Resu
     }
     let keeps = plan.after.iter().find(|load| load.replicas > 0 && goals.leaving.contains(&load.broker));
     let Some(id) = keeps.map(|load| load.broker) else { return Ok(()) };
-    // An earlier run may have left moves and throttles.
+    // Throttles of the balancer count as work, because an earlier run has left them and possibly its moves.
     let has_work = plan.moves.iter().any(Move::copies_data) || cluster.has_own_throttle();
     let only_offline = blocking().all(|it| matches!(it, Problem::Offline { .. }));
     if is_urgent(cluster, plan, goals) || (has_work && (only_offline || !cluster.is_running(id))) {

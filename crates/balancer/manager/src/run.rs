@@ -1,4 +1,17 @@
-//! Carries out a plan for an operator, who watches it on the command line or in the console.
+//! Carries out a balancer plan for an operator, who watches it on the command line or in the console.
+//!
+//! A *run* executes one command: a rebalance, a drain of the brokers in `Goals::leaving`, or a change of a
+//! topic's replication factor (`Goals::factor`). The cluster keeps changing meanwhile, so the plan that the
+//! operator has approved may not be enough. [`PlanRun::carry_out`] therefore repeats these steps:
+//!
+//! 1. It takes a snapshot of the cluster, and cordons the leaving brokers so that they get no new replicas.
+//! 2. It passes the snapshot to the [`Mover`], which tracks the plan's moves, and sends the admin requests
+//!    that the mover returns.
+//! 3. It shows the progress. If the plan has ended, it either finishes or makes another plan.
+//!
+//! While the cluster is unhealthy, the mover *pauses* and starts only *urgent* moves, which replace
+//! permanently failed replicas or lower the replication factor. If the operator interrupts the run or a fatal
+//! error occurs, the loop continues until the mover has cancelled its moves and removed their throttles.
 
 use std::time::Duration;
 
@@ -164,7 +177,8 @@ impl<'a, O: Operator> PlanRun<'a, O> {
     }
 
     fn begin(&mut self, plan: &Plan) {
-        // A disk looks as full as before, until the broker has deleted the files of the moved replicas.
+        // After a move off a full disk, the disk looks as full as before until the broker has deleted the
+        // replica's files. A follow-up plan would move even more replicas off it, so none is made.
         if plan.moves.iter().any(|one| one.reason == Reason::Disk) {
             self.follow_ups = 0;
         }
@@ -235,7 +249,8 @@ impl<'a, O: Operator> PlanRun<'a, O> {
             }
             Some(_) if has_one_goal && is_reached => return done,
             Some(PlanEnd::Done) if is_reached && self.follow_ups == 0 => return done,
-            // The remaining moves belong to another command, or to the continuous balancer.
+            // The goal is reached, and the remaining moves only wait for unhealthy replicas. They belong to
+            // another command or to the continuous balancer, so this run need not wait for them.
             None if has_one_goal && is_reached && self.mover.is_parked(cluster) => return done,
             None if self.goals.factor.is_some() && is_reached && self.mover.is_blocked(cluster) => {
                 return done;
@@ -247,7 +262,8 @@ impl<'a, O: Operator> PlanRun<'a, O> {
             return self.plan_again(cluster, progress);
         }
         if self.mover.is_outdated() {
-            // The running moves may wait for a broker that is down.
+            // A new plan is only made once the running moves have ended, but they may wait for a broker that
+            // is down. The replacement of permanently failed replicas must not wait for that.
             self.mover.replace_lost(cluster, &self.goals);
         }
         if let Some(pause @ Pause::NoReplacement(_)) = &progress.pause
@@ -261,8 +277,8 @@ impl<'a, O: Operator> PlanRun<'a, O> {
 
     /// Begins another plan, unless the goals are reached or the moves are paused.
     fn plan_again(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<RunOutcome>, RunError> {
-        // The drain of a dead broker does not wait for other unhealthy brokers, so that it can end with the
-        // list of partitions that cannot move.
+        // A pause normally postpones the next plan. The drain of a dead broker does not wait for other
+        // unhealthy brokers, however, so that it can end with the list of partitions that cannot move.
         let pauses = progress.pause.is_some() && self.goals.leaving.iter().all(|id| cluster.is_running(*id));
         if pauses && self.goals.factor.is_none() && self.goals.failed_dirs.is_empty() {
             return Ok(None);

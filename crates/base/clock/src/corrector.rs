@@ -1,12 +1,19 @@
 //! Decides which wall clock time a node uses (ADR 0049).
 //!
 //! A system clock that jumps ahead makes retention delete fresh records, and one that jumps back produces
-//! timestamps that expire too early. The node therefore remembers the last time that a majority of nodes
-//! confirmed, and if the system clock departs from it, continues from that time using the monotonic clock.
-//! While the time is uncertain, deletions use the earliest time that could be correct.
+//! timestamps that expire too early. Each node therefore periodically asks other nodes for their time, and
+//! passes the responses of one such *round* to [`ClockCorrector::decide`], which maintains two values:
 //!
-//! In each [`ClockRound`], the node asks the other nodes for their time. Throughout this file, `now` is the
-//! monotonic time and `machine` is the time of the system clock.
+//! - The *confirmed time* is the last time on which a majority of the system clocks agreed, advanced by the
+//!   monotonic clock. Timestamps use it whenever the system clock departs from it by more than
+//!   [`TOLERANCE_MS`].
+//! - The *deletion limit* exists only while the time is uncertain. It is the earliest time that could be
+//!   correct, and deletions use it so that nothing expires too early. Timestamps cannot use it, because they
+//!   would then be too old.
+//!
+//! Both are stored as a [`ClockOffset`] from the monotonic clock, so they advance without being updated.
+//! Throughout this file, `now` is the monotonic time, `machine` is the time of the system clock, and `own` is
+//! the system clock as an offset. A *vote* is the system clock of one node, including this one.
 
 use ottla_types::Millis;
 
@@ -121,6 +128,7 @@ impl ClockCorrector {
     pub fn decide(&mut self, now: Millis, machine: Millis, round: &ClockRound) {
         let own = ClockOffset::of(machine, now);
         if round.connectivity == Connectivity::Alone {
+            // With no other node to compare with, the system clock is trusted.
             *self = Self { deletion_limit: None, stale_file_times: self.stale_file_times, ..Self::default() };
             return;
         }

@@ -1,9 +1,18 @@
 //! Moves the tasks of a Tokio worker to other workers when its disk call turns out to be slow (ADR 0052).
 //!
-//! A worker that is blocked in the kernel cannot notify anyone, and parked workers do not poll the sockets,
-//! so one slow call could stall all connections. A timer therefore runs during disk calls. If it fires while
-//! a call is still blocked, the rescue thread wakes another worker, which takes over the tasks and the
-//! sockets. Fast calls stop or postpone the timer before it fires, so they wake no thread.
+//! Appends and reads run directly on Tokio's workers, because the page cache usually serves them at once. If
+//! such a *disk call* does block, its worker cannot notify anyone, and parked workers do not poll the
+//! sockets, so one slow call could stall all connections. A dedicated *rescue thread* prevents that:
+//!
+//! 1. `on_disk` registers each call, which records its start time and makes sure that a shared timer runs.
+//! 2. The rescue thread sleeps until the timer fires, and then looks for calls that are still blocked.
+//! 3. For each of them, it wakes the tasks that are stuck behind the blocked worker (see `wakeups.rs`), and
+//!    wakes another worker, which takes over these tasks and the sockets.
+//!
+//! Fast calls should neither wake the rescue thread nor each pay for a system call to set the timer. While
+//! calls are frequent, the timer is therefore left running, and a call postpones it once it has run for
+//! [`RESTART_US`]. While calls are rare, the worker stops the timer when it has finished polling the task
+//! that made the call.
 
 use std::{
     cell::Cell,
@@ -34,7 +43,7 @@ const RESTART_US: u64 = TIMER_US as u64 / 2;
 static RESCUE: OnceLock<Rescue> = OnceLock::new();
 
 thread_local! {
-    /// True if this thread must stop the timer after its poll.
+    /// True if this thread must stop the timer when it has finished polling its current task.
     static STOPS_TIMER: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -87,7 +96,8 @@ impl Rescue {
         RESCUE.get()
     }
 
-    /// Registers a disk call of this worker. Returns false if all other workers are already in disk calls.
+    /// Registers a disk call of this worker. Returns false if all other workers are already in disk calls,
+    /// because none of them could then take over this worker's tasks.
     pub(crate) fn try_begin_call(&self) -> bool {
         let counted = |calls: usize| (calls + 1 < self.workers).then_some(calls + 1);
         self.calls.fetch_update(SeqCst, SeqCst, counted).map(|others| self.watch_call(others)).is_ok()
@@ -107,7 +117,9 @@ impl Rescue {
     /// progress. They rely on the timer, so it is not postponed if there are any.
     fn watch_call(&self, others: usize) {
         let now = self.now();
-        // Either the rescue thread sees this call, or this thread sees that the timer has fired.
+        // The start time is stored before `is_timer_running` is read, and the rescue thread clears that flag
+        // before it reads the start times. If the timer fires right now, either the rescue thread therefore
+        // sees this call, or this thread sees that it must start the timer again.
         WorkerState::with_own(|own| own.call_began.store(now, SeqCst));
         let age = now.saturating_sub(self.started.load(SeqCst));
         if !self.is_timer_running.load(SeqCst) {

@@ -1,9 +1,17 @@
-//! Lets other workers run the ready tasks of a worker that is blocked on disk I/O (ADR 0052).
+//! Lets other workers run the ready tasks of a Tokio worker that is blocked on disk I/O (ADR 0052).
 //!
-//! Tokio keeps ready tasks in two places from which other workers cannot steal: the LIFO slot, which holds
-//! the most recently woken task, and the list of tasks that have yielded. This module therefore defers the
-//! wake-ups that a task causes until its poll ends, and records which tasks have yielded. If the worker
-//! blocks, the rescue thread wakes these tasks from outside, so that any worker can run them.
+//! Tasks do disk I/O directly on the workers. If a call turns out to be slow, a watchdog (the *rescue thread*
+//! in `rescue.rs`) wakes another worker to steal the blocked worker's tasks. However, Tokio keeps ready tasks
+//! in two places from which other workers cannot steal: the LIFO slot, which holds the most recently woken
+//! task, and the list of tasks that have yielded. Every task that this crate spawns is therefore wrapped in
+//! [`Rescuable`], which keeps such tasks within reach:
+//!
+//! - If task A wakes task B, the wake-up is stored in the thread's [`WorkerState`] and only passed on to
+//!   Tokio when A's poll ends. B therefore does not sit in the LIFO slot while A blocks.
+//! - If a task yields, its waker is stored there too.
+//!
+//! When the worker blocks, the rescue thread calls the stored wakers. Because that thread is not a worker,
+//! Tokio puts the tasks into its global queue, from which any worker can run them.
 
 use std::{
     cell::Cell,
@@ -26,7 +34,8 @@ static THREADS: Mutex<Vec<Weak<WorkerState>>> = Mutex::new(Vec::new());
 
 thread_local! {
     static CURRENT: Arc<WorkerState> = WorkerState::register();
-    /// True while this thread polls a task, and has not handed its other tasks over.
+    /// True while this thread polls a task, except within `block_in_place`, which has already handed its
+    /// other tasks to another thread.
     static IS_POLLING: Cell<bool> = const { Cell::new(false) };
     /// True if this thread may have deferred wake-ups. Checking it avoids taking a lock after every poll.
     static HAS_DEFERRED_WAKEUPS: Cell<bool> = const { Cell::new(false) };
@@ -69,6 +78,7 @@ impl WorkerState {
         self.yielded.lock().drain(..).for_each(Waker::wake);
     }
 
+    /// Remembers a task that has yielded, so that the rescue thread can wake it.
     fn record_yield(&self, task: &Waker) {
         let mut yielded = self.yielded.lock();
         if yielded.len() == YIELDS {
@@ -98,7 +108,8 @@ impl Drop for PollingGuard {
     }
 }
 
-/// Returns the value that [`is_polling`] had before.
+/// Sets [`is_polling`] and returns its previous value. If a poll was in progress, passes the deferred
+/// wake-ups on to Tokio.
 fn set_polling(is_polling: bool) -> bool {
     let before = IS_POLLING.replace(is_polling);
     if before {

@@ -1,5 +1,18 @@
-//! The leader side of a replicated [`Core`], which is pure decision logic without I/O. The leader decides on
-//! commands, and holds responses back until their records are committed.
+//! Holds back the responses of a log's leader until the records that they depend on are committed.
+//!
+//! The controller and the coordinators are written as a [`Core`]: decision logic without I/O, whose state is
+//! stored in a replicated log. The code that does the I/O for a core is its *driver*. A command passes
+//! through these stages:
+//!
+//! 1. The core *decides*, which yields records and responses.
+//! 2. The log *accepts* (appends) the records. [`Leader::accept`] applies them to the core at once, so that
+//!    the next command need not wait for replication, and queues the responses.
+//! 3. The log *commits* the records. Only now does [`Leader::poll_response`] release the responses, so that
+//!    no client sees state that a failover could lose.
+//!
+//! A read writes no record, so a deposed leader could answer it from stale state. If that is not acceptable,
+//! the response stays *unconfirmed* until the log accepts another record, and then waits for that record's
+//! commit, which proves that this node was still the leader after the read.
 
 use std::collections::VecDeque;
 
@@ -87,6 +100,7 @@ impl<C: Core> Leader<C> {
         self.accepted += decision.records.len() as u64;
         let position = self.accepted;
         if !decision.records.is_empty() {
+            // The commit of the first new record will confirm the reads that were waiting for one.
             self.waiting.append(&mut self.unconfirmed);
         }
         debug_assert!(

@@ -1,9 +1,19 @@
 //! Runs a coordinator on one partition of an internal topic, such as `__consumer_offsets`.
 //!
-//! When the broker becomes the partition's leader, the coordinator's state is loaded from the log. From then
-//! on, each decision is appended to the log, and its responses and side effects wait until the records are
-//! durable. A read that must not be stale waits until a later record is durable, which a deposed leader
-//! cannot achieve. If no request writes such a record, the shard writes a barrier, which changes no state.
+//! A [`Coordinator`] is decision logic without I/O: it turns each command into a *decision*, which consists
+//! of records and responses. A [`Shard`] wraps the coordinator of one partition, and the *driver*, which owns
+//! the shard, does all I/O. The driver creates the shard when the broker becomes the partition's leader:
+//!
+//! 1. While the shard is `Loading`, the driver replays the log into a new coordinator. Requests are rejected,
+//!    and internal events are kept for later. After an error the shard is `Failed` until a retry succeeds.
+//! 2. [`Shard::lead`] makes it `Active`. Each decision is applied as soon as the log has *accepted*
+//!    (appended) its records, but its responses and side effects wait until the records are *durable*
+//!    (committed). If that takes too long, the requests fail, and the shard is *stalled* until all its
+//!    records are durable.
+//! 3. [`Shard::close`] makes it `Closed` when leadership is lost, and drops the coordinator.
+//!
+//! A read that must not be stale waits until a later record is durable, which a deposed leader cannot
+//! achieve. If no request writes such a record, the shard writes a *barrier*, a record that changes no state.
 
 use std::collections::VecDeque;
 

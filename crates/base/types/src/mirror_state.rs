@@ -1,9 +1,15 @@
-//! The state of a topic that is mirrored from another cluster (KIP-1279, docs/adr/0079).
+//! The state of a topic that is mirrored from another cluster, the *source* (KIP-1279, docs/adr/0079).
+//!
+//! The leaders of a mirror topic copy the source's batches, and clients cannot write to it. A *cutover* ends
+//! the mirroring and makes it a normal writable topic. Before clients may write, each leader appends abort
+//! markers, which end the transactions that the source has left open, and reset the producers whose ids both
+//! clusters may have issued.
 
 use crate::{LeaderEpoch, ProducerId};
 
-/// The state of a mirror topic. A cutover, which makes it a normal writable topic, passes through the states
-/// in this order.
+/// The state of a mirror topic. It goes from `Starting` to `Mirroring`, where it can be paused and resumed,
+/// and a cutover takes it through `Stopping` to `Stopped`. The methods below rely on the order of the
+/// variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MirrorState {
     /// An existing topic has stopped accepting records, and becomes a mirror topic once its own transactions
@@ -54,7 +60,8 @@ impl MirrorState {
     }
 }
 
-/// The last completed cutover of a topic. It has what a leader needs to rewrite the cutover's markers.
+/// The last completed cutover of a topic. An election that loses records can also lose the cutover's abort
+/// markers, so these values are kept to let a later leader write the markers again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FinishedCutover {
     /// Batches with this or a higher leader epoch were written in this cluster.

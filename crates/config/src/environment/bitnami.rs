@@ -1,8 +1,17 @@
-//! Derives the settings that Bitnami's Kafka image generates from its environment variables: defaults, SASL
-//! users, and key stores.
+//! Derives the settings that Bitnami's Kafka image generates from its environment variables, so that a
+//! container definition written for that image also works with Ottla.
 //!
-//! Settings that were set explicitly are never overwritten. Unlike that image, Ottla has no default
-//! passwords.
+//! Variables such as `KAFKA_CLIENT_PASSWORDS` and `KAFKA_TLS_TYPE` do not correspond to a single Kafka
+//! setting, so the configuration loader handles them in three steps:
+//!
+//! 1. [`Bitnami::read`] collects the variables, if the environment looks like one for that image.
+//! 2. If there is no configuration file, [`Bitnami::add_defaults`] adds the image's default listeners and
+//!    replication factors.
+//! 3. After all sources are merged, [`Bitnami::add_security_settings`] adds the key stores, JAAS login
+//!    modules and initial SCRAM users that the listeners need.
+//!
+//! Derived settings have the origin `Origin::ZeroConfig`, and never overwrite explicit ones. Unlike Bitnami's
+//! image, Ottla has no default passwords.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -109,8 +118,9 @@ impl Bitnami {
                 default("listeners", &own.join(","));
             }
         }
-        // Bitnami's image gives the internal topics one replica. Kafka's default is kept only if the voters
-        // prove that there are at least three brokers.
+        // Bitnami's image gives the internal topics one replica. Kafka's default of three is kept only if
+        // this node is both broker and controller and there are at least three voters, which are then taken
+        // to be brokers too.
         let is_combined = roles.contains("broker") && roles.contains("controller");
         if !is_combined || entries(given, "controller.quorum.voters").count() < 3 {
             for topic in ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"] {
@@ -197,6 +207,8 @@ impl Bitnami {
     ) -> Result<(), ConfigErrors> {
         let prefix = format!("listener.name.{}", listener.to_lowercase());
         let own_enabled = format!("{prefix}.{ENABLED}");
+        // `variable` is the password variable that this listener needs, `own` is the user as which this node
+        // authenticates to other nodes, and `users` are those that the listener accepts.
         let (variable, own, mut users) = if is_controller(settings, listener) {
             set_default(settings, TO_CONTROLLERS, "PLAIN");
             let mechanism = settings.text(TO_CONTROLLERS).unwrap_or_default().to_owned();

@@ -39,6 +39,7 @@ pub(crate) fn adapt(given: &Settings, variables: &mut FlatSource) -> Result<(), 
         given.set(key, &text, Origin::ZeroConfig);
         variables.set(key, text, Origin::ZeroConfig);
     }
+    // The Kafka 2 settings that were just converted to listeners are no longer needed.
     if is_default(&given, "advertised.listeners") {
         variables.settings.retain(|key, _| !["advertised.host.name", "advertised.port"].contains(&&**key));
     }
@@ -85,8 +86,8 @@ fn old_addresses(given: &Settings) -> Vec<(&'static str, String)> {
         let port = text("advertised.port").unwrap_or(port);
         derived.push(("advertised.listeners", format!("PLAINTEXT://{host}:{port}")));
     }
-    // Such a broker advertises its host name by default. Setting `listeners` keeps Ottla from advertising
-    // localhost instead.
+    // A ZooKeeper-based broker advertises its host name by default. Setting `listeners` keeps Ottla from
+    // advertising localhost instead.
     if text("listeners").is_none() && (is_advertised || text("zookeeper.connect").is_some()) {
         derived.push(("listeners", format!("PLAINTEXT://{host}:{port}")));
     }

@@ -1,4 +1,17 @@
-//! Defaults of a process that starts without a configuration file.
+//! Supplies defaults that let a process without a configuration file run as a single-node cluster.
+//!
+//! `load` calls [`add_defaults`] after it has read the environment variables and arguments. The node gets
+//! both roles, the id 1, the directory `./data`, and one replica for each internal topic.
+//!
+//! A node with both roles also needs a controller listener, which an operator who only sets client addresses
+//! does not mention. It is added on the loopback address, and entered in `listener.security.protocol.map`:
+//!
+//! | The operator has set | Client listeners | Controller port |
+//! |---|---|---|
+//! | no addresses | port 9092, advertised as localhost | 9093 |
+//! | only `advertised.listeners` | the advertised ports, on all addresses | ephemeral |
+//! | `listeners`, without a controller listener | as set | ephemeral |
+//! | `listeners` and a controller listener | as set | as set |
 
 use crate::{
     flat_source::FlatSource,
@@ -8,8 +21,8 @@ use crate::{
     table::find,
 };
 
-/// Adds the defaults for a single-node cluster to the first source. Environment variables and arguments take
-/// precedence, and the default addresses depend on what they set.
+/// Adds the defaults for a single-node cluster. `sources` are in order of increasing precedence: the first
+/// one receives the defaults, and the others hold what the operator has set.
 pub(super) fn add_defaults(sources: &mut [FlatSource]) {
     let (defaults, set) = sources.split_first_mut().expect("four sources");
     let text =
@@ -115,7 +128,8 @@ fn map_controller(defaults: &mut FlatSource, explicit_sources: &mut [FlatSource]
     }
 }
 
-/// Appends an entry to a list, in the source whose value is in effect.
+/// Appends an entry to a list that the operator has set. It edits the source whose value is in effect,
+/// because that value would override an entry among the defaults.
 fn append(explicit_sources: &mut [FlatSource], key: &str, entry: &str) {
     let settings = explicit_sources.iter_mut().rev().find_map(|source| source.settings.get_mut(key));
     let setting = settings.expect("the caller has read it");

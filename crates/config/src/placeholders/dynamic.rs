@@ -1,9 +1,17 @@
-//! Placeholders in dynamic broker configs (KIP-421).
+//! Resolves config provider placeholders, such as `${file:/run/secrets/tls:password}`, in dynamic broker
+//! configs (KIP-421).
 //!
-//! Clients choose these values, so a placeholder must not let them read a file or an environment variable
-//! (CVE-2026-112375). Placeholders are therefore only allowed in passwords and keys. The [`crate::Layers`]
-//! keep the text as it was written, and the resolved secret is only handed to the code that reads the TLS and
-//! SASL settings.
+//! Dynamic values come from admin clients. If a placeholder were resolved in any setting, a client could read
+//! the broker's files and environment variables, because the value would come back in a DescribeConfigs
+//! response or an error message (CVE-2026-112375). Placeholders are therefore only allowed in the secret
+//! `ssl.*` settings and in the passwords of `sasl.jaas.config`, and their values are kept apart from the
+//! configuration:
+//!
+//! 1. When a client requests a change, [`check`] refuses placeholders in any other place.
+//! 2. When the broker applies dynamic configs, [`Secrets::read`] resolves the placeholders into a separate
+//!    map. The configuration itself ([`crate::Layers`]) keeps the text as it was written.
+//! 3. Only the code that reads the TLS and SASL settings exchanges that text for the secret, with
+//!    [`Secrets::reveal`].
 
 use std::collections::BTreeMap;
 

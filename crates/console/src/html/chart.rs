@@ -1,4 +1,9 @@
-//! Line charts as SVG. Periods with incomplete or missing values have a shaded background.
+//! Draws the console's line charts of the last hour as SVG.
+//!
+//! The values are sampled every 10 seconds, and are usually combined from all brokers, so a value is too low
+//! if a broker's part of it is missing. Each chart therefore has a [`Coverage`], which says for each sample
+//! time whether the value is *complete*. Incomplete values get a separate line and are labeled "at least",
+//! and periods with incomplete or missing values have a shaded background.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -104,8 +109,8 @@ impl Chart<'_> {
         }
     }
 
-    /// Returns the data for the browser script: one line per sample with the x coordinate, the time and the
-    /// values.
+    /// Returns the data from which the browser script shows the values under the mouse pointer: one line per
+    /// sample with the x coordinate, the time and the values.
     fn points(&self) -> String {
         let line = |(time, _)| {
             let values: Vec<_> = self.series.iter().map(|(_, points)| self.value(points, time)).collect();

@@ -1,7 +1,18 @@
-//! Accounts for the memory of the metadata, offsets and reports that a page reads (ADR 0071).
+//! Limits the memory that one page of the web console uses for the brokers' responses, such as metadata and
+//! offsets (ADR 0071).
 //!
-//! Before a response is read, its memory is estimated as a multiple of its size. A response that would exceed
-//! the page's limit is refused, and the page is then restarted with a larger reservation.
+//! How much a page needs depends on the size of the cluster, and only becomes known as the responses arrive.
+//! Each attempt to render a page therefore gets a [`ResponseBudget`] from `server/scheduling.rs`:
+//!
+//! 1. Before the page's Kafka client reads a response, it calls `admits`, which estimates the decoded size as
+//!    a multiple of the size on the wire.
+//! 2. If the response would exceed the page's limit, it is refused, and [`ResponseBudget::refusal`] wakes the
+//!    scheduler, which cancels the attempt.
+//! 3. The scheduler uses [`ResponseBudget::needed_bytes`] to reserve more of the console's memory, and
+//!    restarts the page with a higher limit.
+//!
+//! Bytes that no such reservation covers are added to a counter that all pages share, so that the console can
+//! report its total usage.
 
 use std::sync::{
     Arc,
@@ -13,7 +24,8 @@ use ottla_net::peer::ResponseCheck;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Estimate of a page's memory for each byte of a report in JSON.
+/// Estimated bytes of memory for each byte of a report, which is a broker's JSON response to one of Ottla's
+/// own APIs.
 const PER_REPORT_BYTE: usize = 3;
 /// The same estimate for Kafka's responses. A partition takes 26 bytes on the wire, but several vectors once
 /// it is decoded.
@@ -35,6 +47,8 @@ pub(crate) struct ResponseBudget {
 }
 
 impl ResponseBudget {
+    /// Creates a budget that refuses responses beyond `limit` bytes. `of_all_pages` is the shared counter, to
+    /// which it adds the bytes beyond `reserved` until it is dropped.
     pub(crate) fn new(of_all_pages: Arc<AtomicUsize>, reserved: usize, limit: usize) -> Arc<Self> {
         let refused = watch::Sender::new(0);
         Arc::new(Self { limit, reserved, bytes: Mutex::new(0), refused, of_all_pages })

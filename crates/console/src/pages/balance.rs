@@ -1,5 +1,16 @@
-//! Pages that balance the cluster or drain a broker. The moves are driven by a background job in this node,
-//! in the same way as `ottla cluster` drives them from a terminal.
+//! The console's pages for balancing the cluster and for draining a broker, which means moving all its
+//! replicas away.
+//!
+//! The balancer's *plan* is a list of *moves*, which are partition reassignments. Carrying it out outlasts
+//! the HTTP request, so a background job in this node drives it, with the same code that `ottla cluster` runs
+//! in a terminal:
+//!
+//! 1. [`start`] computes the plan and shows it in a form, with the load of each broker before and after.
+//! 2. When the user submits the form, `start` computes the plan again, and [`spawn`] runs it with that user's
+//!    permissions.
+//! 3. The run writes its progress and its result to the console's single [`BalanceJob`], which [`progress`]
+//!    renders on the brokers page.
+//! 4. [`stop`] sets a flag in the job, upon which the run cancels its unfinished moves.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +29,8 @@ use crate::{
     request::{PageError, Reply, Request, Result},
 };
 
-/// Above this number of partitions, the page is sent first and its plan is loaded afterwards.
+/// Above this number of partitions, planning takes a while, so the form is sent without a plan and the
+/// browser script requests it afterwards.
 const MANY_PARTITIONS: usize = 20_000;
 
 /// The replica moves that a user has started in this console. Only one job runs at a time.
@@ -140,8 +152,8 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
             p { @if drained.is_some() { "This cordons the broker, and moves all its replicas away." } @else { "This evens out replicas, bytes and leaders." } " Clients keep working meanwhile." }
             (html::field("Throttle", "throttle", throttle, "Bytes per second that each broker may copy, or none."))
             (html::field("Disk limit", "limit", limit, "Highest use of a disk, in percent."))
-            // A crafted link must not be able to give this consent, so only a submitted form can check the
-            // box.
+            // A plan that leaves a partition on fewer racks needs the user's consent. A crafted link must not
+            // be able to give it, so only a submitted form can check the box.
             @if defers_plan || planned.fewer_racks.is_some() {
                 label.check { input type="checkbox" name="fewer_racks" checked[!goals.keeps_racks]; "Allow fewer racks" }
             }
@@ -175,7 +187,8 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
             if rate.is_none() && throttle != "none" {
                 return Err(PageError::invalid("Enter a throttle of at least 1kB, such as 50MB, or none."));
             }
-            // An empty request shows whether the user may move replicas at all.
+            // The job runs in the background, so check now with an empty reassignment request whether the
+            // user may move replicas at all.
             request.client().reassign(&Default::default(), ottla_client::ReassignmentCheck::Invalid).await?;
             spawn(request, title, goals, MoveLimits { throttle: rate, moves_per_broker: 4 }, planned)
         })

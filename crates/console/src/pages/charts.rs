@@ -1,4 +1,10 @@
-//! The charts of the overview and of a group.
+//! Prepares the charts of the console: traffic, latency and lag on the overview page, and the lag on a
+//! group's page.
+//!
+//! The data comes from reports, which are the brokers' responses to Ottla's own OttlaReport request and
+//! contain a sample for every 10 seconds of the last hour. Each broker only knows its own part, so the parts
+//! are combined for each sample time. A chart also needs the *coverage*, which says for each time whether all
+//! parts were known, so that it can mark the other values as incomplete.
 
 use maud::{Markup, html};
 use ottla_report::{Report, section};
@@ -24,8 +30,9 @@ fn records(lag: f32) -> String {
 
 /// Draws traffic, latency and lag. The reports need [`section::SAMPLES`].
 pub(super) fn of_cluster(request: &Request, reports: &BrokerResponses<Report>) -> Markup {
-    // The cached samples may have been fetched for other users, so a broker must confirm that this user may
-    // see them.
+    // The console keeps the samples of earlier requests in `history`, because a broker loses its own when it
+    // stops. They may have been fetched for other users, so a broker must confirm that this user may see
+    // them.
     if reports.by_node.is_empty() || reports.denies(section::SAMPLES) {
         return html::empty(
             "The charts need a broker that answers, and the permission Describe on the cluster.",
@@ -81,6 +88,7 @@ pub(super) fn of_group(
         true => coverage_of_share_group(reports, &lags, now),
         false => lags.keys().map(|time| (*time, true)).collect_tree(),
     };
+    // At the times in `lag_gaps`, the end offset of one of the group's partitions was unknown.
     coverage.extend(reports.all().flat_map(|report| &report.lag_gaps).map(|time| (*time, false)));
     if let Some(lag) = lag {
         lags.insert(now, lag as f32);
@@ -89,8 +97,8 @@ pub(super) fn of_group(
     Chart { title: "Lag", series: &[("This group", &lags)], coverage: &coverage, now, show: records }.draw()
 }
 
-/// Returns for each time in `lags` whether the share group's lag is complete, which it is if every broker
-/// that was running then still has its history.
+/// Returns for each time in `lags` whether the share group's lag is complete. That is so if every broker that
+/// was running then still has its history, which shows in its having a load sample for that time.
 fn coverage_of_share_group(reports: &BrokerResponses<Report>, lags: &Series, now: u32) -> Coverage {
     let mut history = History::default();
     for (broker, report) in &reports.by_node {

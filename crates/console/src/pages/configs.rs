@@ -1,4 +1,14 @@
-//! Pages that show and change the settings of topics, groups and brokers, with the help text of each setting.
+//! The console's pages that list the settings of a topic, a group or a broker, and change one of them.
+//!
+//! The list is the result of DescribeConfigs, with help texts from Ottla's table of keys. Some changes delete
+//! records, such as a lower `retention.ms`, and so can the removal of a value, if the inherited one is lower.
+//! The form for a change therefore works out the effect first:
+//!
+//! 1. [`present_values`] finds the values that are in effect now.
+//! 2. The new value is the entered one or, for a removal, the one that [`inherited`] finds among the
+//!    synonyms.
+//! 3. `harm::of` compares the two and returns the harmful effects, and `preview` estimates how much data they
+//!    would delete. If there are any, the user must confirm the change by typing a name.
 
 mod harm;
 mod preview;
@@ -228,7 +238,8 @@ fn topic_key(name: &str) -> &str {
 
 /// Returns the value that takes effect when the value from `source` is removed, in the unit of the entry.
 fn inherited(entry: &Entry, source: i8) -> String {
-    // A broker's own value overrides the value for all brokers, but the other brokers may have none.
+    // Skip the removed value. If the default for all brokers is removed, also skip this broker's own value,
+    // because the other brokers may have none and would fall back to the next synonym.
     let is_gone = |other| other == source || (source == ALL_BROKERS && other == ONE_BROKER);
     let Some(next) = entry.synonyms.iter().find(|it| !is_gone(it.source) && it.value.is_some()) else {
         let key = table::all().find(|key| key.name == topic_key(&entry.name));

@@ -59,8 +59,8 @@ pub(crate) async fn authenticate(request: &Request) -> Result<Reply> {
 
 /// Checks the password if the request is a login attempt, and stores the result in `request.login`. This runs
 /// before the request takes one of the limited rendering slots, so that queued attempts cannot block other
-/// pages. `priority_token` is the [priority token](ottla_http::SiteAuthenticator::priority_token) from the
-/// browser's cookie.
+/// pages. `priority_token` comes from a cookie that an earlier login has set, and lets this attempt bypass
+/// the queue of unknown clients.
 pub(crate) async fn attempt(request: &mut Request, priority_token: &str) {
     if !request.is_post || request.path != "/login" || request.user.is_some() {
         return;

@@ -1,4 +1,16 @@
-//! Produces a new record, or an edited copy of an existing one.
+//! The console's form that produces a record: a new one, or an edited copy of an existing one.
+//!
+//! A form holds only text, but a copy must keep the exact bytes of whatever the user does not edit.
+//! [`write`](fn@write) handles the first view, each refresh of the preview and the submission, and builds the
+//! record anew each time:
+//!
+//! 1. It starts with an empty record, or fetches the original. A key or value that has a schema is decoded to
+//!    JSON for editing ([`InitialValues`]).
+//! 2. [`fields`] offers an input for each part that can be shown as text without loss. The other parts get no
+//!    input, and are therefore copied unchanged.
+//! 3. [`edit`] overwrites the parts that the form has submitted.
+//! 4. [`encode`] converts the entered JSON to bytes, if the user has chosen a subject of the schema registry.
+//! 5. On submission, [`send`] produces the record.
 
 mod schemas;
 
@@ -67,8 +79,9 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
     let replaced = edit(request, &mut record)?;
     let encoded =
         encode(request, registry, &initial_values, [original_key.clone(), replaced], &mut record).await;
-    // When the form is first shown, its preselected subjects have not been submitted, so the record is not
-    // encoded with them yet.
+    // The form also shows an equivalent shell command, which cannot write with a schema. When the form is
+    // first shown, a preselected subject has not been submitted and the record is not encoded with it yet, so
+    // a command for these bytes would be misleading.
     let is_typed = request.is_post || initial_values.iter().all(|initial| !initial.has_subject());
     // An unchanged key stays in its partition, because the original producer may have used a different
     // partitioner.

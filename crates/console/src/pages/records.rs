@@ -1,7 +1,15 @@
-//! Lists the records of a topic: paging, search, and the live tail.
+//! The console's page that lists the records of a topic: paging, search, and the live tail.
 //!
-//! The server keeps no state between pages. Instead, each link carries a cursor, which lists the range of
-//! offsets that is still to be read in each partition.
+//! The server keeps no state between requests. Instead, each link carries a *cursor*, which lists the range
+//! of offsets that is still to be read in each partition. A request looks up the partitions' current offset
+//! ranges, intersects them with the cursor or with the start that the user has chosen, reads some records,
+//! and returns the remaining ranges as the next cursor. How much it reads depends on the mode:
+//!
+//! - Without a filter, it reads one page of rows, and the user follows the link to the next page.
+//! - A search may have to scan the whole topic, so each request runs one short *step*, and the browser script
+//!   follows the link to the next step and collects the matches.
+//! - For the live tail, the script polls [`tail`]. Its cursor holds the end offsets of the previous poll,
+//!   after which the new records begin.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,6 +1,17 @@
-//! Counts the dead letters of a share group, and resends or discards them. A dead letter is a record in the
-//! group's dead letter topic, which stands for a record that the group has rejected or that has reached its
-//! delivery count limit.
+//! The console's form that resends or discards the dead letters of a share group.
+//!
+//! A dead letter is a record in the group's dead letter topic, which stands for a record that the group has
+//! rejected or that has reached its delivery count limit. Its headers name the group and the original topic,
+//! partition and offset, and it may contain a *copy* of the original key and value. Resending produces the
+//! record to its original partition again, whereas discarding only marks the dead letter as handled. A dead
+//! letter is *waiting* until one of the two has happened. The client's `DeadLetters` does this work and
+//! tracks the progress, and this file is its user interface:
+//!
+//! 1. The form counts the selected dead letters and lists the first ones. It stores the end offsets of the
+//!    dead letter topic in the hidden field `ends`, so that the user's confirmation does not extend to dead
+//!    letters that arrive later.
+//! 2. The submission starts a *run*, which resends or discards the selection. A run has a time limit, so the
+//!    resulting message says how to continue if dead letters are left.
 
 use maud::{Markup, html};
 use ottla_client::dead_letters::{
@@ -52,8 +63,9 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let only = if picked.is_empty() { typed.to_owned() } else { picked.join(",") };
     let filter = parse_filter(request, &group, &only)?;
     let DeadLetterSummary { topic, ends, count, rows } = summarize(request, filter.clone()).await?;
-    // Any producer can name any group in a record's headers, so the record only counts if it is in that
-    // group's dead letter topic.
+    // If the user comes from a record's page, the group was read from that record's headers. Any producer can
+    // name any group there, so the record only counts as a dead letter if it is in that group's dead letter
+    // topic.
     if request.param_or("topic", &topic) != topic {
         let text = format!("The dead letters of group {group} are in {topic}, so this record may be forged.");
         return Err(PageError::invalid(text + " If you trust it, write a copy."));
@@ -123,8 +135,9 @@ fn button(discards: bool) -> &'static str {
     if discards { "Discard" } else { "Send again" }
 }
 
-/// Returns the group and the selection that the URL specifies. The link on a record's page selects a single
-/// dead letter.
+/// Returns the group and the selected dead letters that the URL specifies. The link on a record's page
+/// selects that one record, as `partition:offset`, and the group is read from its headers. Otherwise the URL
+/// names the group, and the selection is empty, which means all.
 async fn linked(request: &Request) -> Result<(String, String)> {
     let Some(offset) = request.number("offset")? else {
         return Ok((request.text("group").into(), String::new()));
@@ -182,8 +195,9 @@ async fn summarize(request: &Request, filter: DeadLetterFilter) -> Result<DeadLe
     Ok(DeadLetterSummary { topic: letters.topic().into(), ends, count, rows })
 }
 
-/// Reads the rows that have schemas again to decode them, because counting cannot wait for the registry. Rows
-/// that are not reached in time are shown as raw bytes.
+/// Replaces the raw bytes of the rows that have schemas with their decoded form. These records are fetched a
+/// second time, because the callback that counts them cannot wait for the schema registry. Rows that are not
+/// reached in time keep their raw bytes.
 async fn decode(request: &Request, topic: &str, rows: &mut [Row]) {
     let should_stop = stop_condition(request, COUNT_MS);
     for row in rows.iter_mut().filter(|row| row.has_schema && row.content.is_ok()) {
@@ -246,7 +260,8 @@ fn effects(topic: &str, count: &DeadLetterCounts, discards: bool) -> Markup {
     html::harm(&text)
 }
 
-/// Returns the notice that summarizes a run. The group's page then shows how many dead letters are left.
+/// Returns the notice that summarizes a run. `again` is true if the run included dead letters that were
+/// already handled, in which case repeating it would start over, so the notice names the remaining selection.
 fn outcome_message(outcome: ResendOutcome, which: &str, again: bool) -> Result<String> {
     let ResendOutcome { sent, skipped, skipped_by_reason, rest, may_repeat, error } = outcome;
     let mut text = format!("Sent {} {which}.", html::count(sent, "dead letter"));

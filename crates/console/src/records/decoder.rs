@@ -1,7 +1,16 @@
-//! Decodes keys and values that carry a schema id (ADR 0078).
+//! Converts keys and values to JSON for the web console, if they carry the id of a schema in the schema
+//! registry (ADR 0078).
 //!
-//! A read must not wait for the registry while it holds a batch in memory. It therefore stops at a record
-//! with an unknown schema, lets the decoder load that schema, and resumes at the same record.
+//! A page creates one [`Decoder`] for its topic. The schemas themselves are in a cache that all pages share.
+//! A page must not wait for the registry while it holds a batch in memory, so looking up a schema and
+//! decoding are separate steps, which the fetch loop takes for each record:
+//!
+//! 1. `unknown_schema_ids` checks whether the record needs a schema that is not cached. If so, the loop drops
+//!    its batch.
+//! 2. `load` fetches that schema, or remembers the error for the rest of the page. The loop then fetches
+//!    again, starting at the same record.
+//! 3. [`DecodedRecord::of`] decodes the record from the cache, without waiting. A key or value that cannot be
+//!    decoded is shown as raw bytes.
 
 use std::{cell::RefCell, collections::BTreeMap, hash::BuildHasher as _, sync::Arc};
 
@@ -23,8 +32,8 @@ use crate::{
 ///
 /// The limit is needed because arbitrary binary data can look as if every record had a different id.
 const MAX_FAILURES: usize = 20;
-/// Bytes charged to a read window for each microsecond of decoding, because a tiny record can be expensive to
-/// decode.
+/// Converts decoding time to bytes. A page limits each step of reading by a number of bytes, and decoding
+/// must count toward that limit because even a tiny record can be expensive to decode.
 const BYTES_PER_MICROSECOND: usize = 128;
 
 const CACHE_FULL: &str = "The console's schema cache is full. Try again.";
@@ -146,8 +155,8 @@ impl<'a> Decoder<'a> {
         Some(KeyOrValue::BOTH.map(unknown)).filter(|ids| ids.iter().any(Option::is_some))
     }
 
-    /// Loads schemas from the registry. The value's comes first, because a binary key may only appear to have
-    /// an id.
+    /// Loads schemas from the registry. The value's schema is loaded first, because the page has limited time
+    /// for lookups, and a binary key may only appear to have an id.
     pub(super) async fn load(&self, ids: UnknownSchemaIds) {
         let _guard = self.lookup_lock.lock().await;
         for part in [KeyOrValue::Value, KeyOrValue::Key] {

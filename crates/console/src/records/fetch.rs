@@ -1,4 +1,19 @@
-//! Reads a range of offsets from a partition's leader.
+//! Reads a range of offsets from a partition's leader, for the web console's pages that show records.
+//!
+//! A page calls a method of [`PartitionSource`] with a callback, which gets one record at a time, so that
+//! only one fetched response is in memory. The read has four layers, from the outside in:
+//!
+//! 1. `scan` loads schemas. At a record whose schema is not cached, it ends the inner read, so that no batch
+//!    is held while it waits for the schema registry. It then loads the schema and resumes at that record.
+//! 2. `scan_bytes` fetches repeatedly until the range is covered. The offsets of a batch that exceeds the
+//!    console's memory limit are passed on without their contents.
+//! 3. `records` gets one response. It prefers `read_committed`, which reveals aborted transactions, and falls
+//!    back to `read_uncommitted` beyond the last stable offset.
+//! 4. `pass` decodes the response and labels each record with its [`TransactionOutcome`]. Unlike a consumer,
+//!    the console shows aborted records too.
+//!
+//! Reads run on the *record thread*, a single thread for all pages, so that only one batch is decompressed at
+//! a time.
 
 use std::ops::Range;
 
@@ -76,8 +91,8 @@ impl PartitionSource<'_> {
     /// The read also ends before the second record that needs a schema lookup, so that the caller can check
     /// its deadline.
     pub(crate) async fn each(&self, offsets: Range<i64>, each: &mut RecordVisitor<'_>) -> Result<i64> {
-        // A new leader's high watermark can be below the end offset that the previous leader reported
-        // (KIP-207).
+        // The caller takes `offsets` from an end offset that a leader has reported. If the partition ends
+        // earlier, a new leader has taken over and its high watermark is still lower (KIP-207).
         self.scan(offsets, each).await?.ok_or_else(|| PageError::busy("The leader has changed. Try again."))
     }
 
@@ -87,6 +102,8 @@ impl PartitionSource<'_> {
         loop {
             let mut unknown = None;
             let mut each = |item: &ScannedRecord<'_>| {
+                // Other pages can evict a schema from the shared cache before it is used, so the loads for
+                // one record are limited. `offsets.start` is the record for which the last load was made.
                 let may_load = loads < MAX_LOADS || item.offset > offsets.start;
                 let both = if may_load { self.decoder.zip(item.record) } else { None };
                 unknown = both.and_then(|(decoder, record)| {

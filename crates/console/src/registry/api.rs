@@ -1,4 +1,12 @@
-//! The requests that pages send to the registry, and their responses.
+//! Typed calls of the schema registry's REST API, for the web console's pages.
+//!
+//! An external registry sees only the console's credentials, so the console checks the user's ACLs itself
+//! (`enforces_acls`). A [`Subject`] argument shows that the user may read that subject. A schema that is
+//! looked up by id has no subject yet, so `by_id` first searches for a readable subject that uses it.
+//!
+//! As in Confluent Schema Registry, a *context* is a separate namespace of subjects and schema ids. It is
+//! written as a prefix of the subject, such as `:.staging:orders-value`, and the default context is `.`. A
+//! numeric id is only unique within its context, whereas a GUID identifies a schema in all of them.
 
 use axum::http::StatusCode;
 use ottla_schema_format::envelope::SchemaId;
@@ -106,8 +114,8 @@ impl Registry<'_> {
         self.max_bytes() / ITEM_BYTES
     }
 
-    /// Rejects a body that may contain too many strings, because even an empty string takes eight times as
-    /// much memory as it does in JSON.
+    /// Rejects a JSON body that may list too many strings, judging by its number of commas. The limit on the
+    /// body's size is not enough, because an empty string takes eight times as much memory once it is parsed.
     fn check_item_count(&self, body: Vec<u8>) -> Result<Vec<u8>> {
         match memchr::memchr_iter(b',', &body).nth(self.max_items() - 1) {
             Some(_) => Err(too_large(self.max_bytes())),

@@ -1,10 +1,23 @@
-//! Runs a page with a memory reservation and on a suitable thread (ADR 0066 and 0071).
+//! Runs the handler of a web console page within the console's memory limit (ADR 0066 and 0071).
 //!
-//! How much memory a page needs only becomes known from the responses that it reads, but it must not wait for
-//! memory while it holds them. Each page therefore starts with a small limit, and if it exceeds that, it is
-//! canceled and restarted with a reservation. It then runs on the record thread (the one thread on which the
-//! console reads records), so that such pages reuse the same memory. The largest pages get no limit, but run
-//! one at a time.
+//! A page builds its HTML from responses of the cluster, whose sizes are not known in advance. It must not
+//! wait for more memory while it holds some of them, because pages could then block each other. [`run`]
+//! therefore proceeds by trial:
+//!
+//! 1. [`grant`] waits for the memory that the page needed last time, and sets a limit for its responses.
+//! 2. [`attempt`] runs the page. Its [`ResponseBudget`] counts the responses, and cancels the page when one
+//!    would exceed the limit.
+//! 3. A canceled page releases everything and starts again with the size that it has now learned.
+//!
+//! | Expected size | Reserved for responses | Limit |
+//! |---|---|---|
+//! | up to [`SMALL_PAGE`], or unknown | nothing | [`SMALL_PAGE`] |
+//! | up to a sixth of the memory for pages | that sixth | that sixth |
+//! | larger | half of the memory for pages | none, but only one such page runs at a time |
+//!
+//! Pages that show records or schemas reserve an additional fixed amount. Every page with a reservation runs
+//! on the *record thread*, the one thread on which the console reads records, so that these pages reuse the
+//! same memory.
 
 use std::{collections::BTreeMap, hash::BuildHasher as _, sync::Arc, time::Duration};
 
@@ -116,8 +129,8 @@ async fn grant(request: &Request, upload: Option<Reservation>, expected: usize) 
             timeout(EXCLUSIVE_TIMEOUT, shared.large_pages.exclusive_lock.clone().lock_owned()).await;
         (shared.memory.page_limit / 2, usize::MAX, Some(exclusive_guard.map_err(|_| BUSY)?))
     };
-    // These requests get no limit, because they cannot be restarted: a change must not run twice, and a large
-    // form cannot release its reservation.
+    // These requests get no limit, because they cannot be restarted: a submitted form that changes the
+    // cluster must not run twice, and a large form occupies its reservation until the request ends.
     let limit = if request.is_change() || upload.is_some() { usize::MAX } else { limit };
     let reservation = match (upload, reserved + bytes_for_records(request).unwrap_or(0)) {
         (None, bytes @ 1..) => Some(reserve(shared, bytes).await?),

@@ -1,7 +1,19 @@
-//! AlterPartition: leaders request changes of the ISR (KIP-497, KIP-704, KIP-841, KIP-903).
+//! Handles AlterPartition, with which a partition's leader asks the active controller to change the ISR
+//! (KIP-497, KIP-704, KIP-841, KIP-903).
 //!
-//! Ottla's leaders use the request for two more purposes: to confirm that they have synced their log to disk,
-//! which a reassignment waits for, and to report that their leader epoch has been used before.
+//! Ottla's leaders also use the request for two purposes that Kafka does not have:
+//!
+//! - **To let a reassignment complete.** The controller removes the old replicas only after the leader has
+//!   read its log to check for corruption (a *scrub*) and has fsynced it, because the removal could otherwise
+//!   delete the last good copy of a record. The leader confirms both by requesting the unchanged ISR
+//!   ([`confirms_log_sync`]).
+//! - **To get an unused leader epoch.** After the metadata was rolled back, a leader can find that its epoch
+//!   already occurs in its log or in remote storage. It reports this in a tagged field, and the controller
+//!   then raises the epoch by a large step.
+//!
+//! A request may be refused because a replica is marked *ineligible*. A broker marks its own replica in this
+//! way while its disk hangs or while it repairs the log. It does so by reporting the reserved log directory
+//! id [`INELIGIBLE`], which makes the controller treat the replica as offline.
 
 use std::sync::Arc;
 
@@ -66,6 +78,8 @@ impl DecisionBuilder<'_, '_> {
         let isr = requested_isr(requested);
         self.check_isr_request(from, &partition, requested, &isr)?;
         let is_synced = confirms_log_sync(&partition, &isr);
+        // A former leader that was just replaced because its followers could not reach it stays out of the
+        // ISR for a while (see `reachability`).
         let isr = self.without_deposed(&topic, &partition, isr)?;
         let after = match requested.unknown_tagged_fields.get(&USED_EPOCH_TAG) {
             Some(used) => Some(self.skip_epochs(&topic, index, &partition, used)?),
@@ -114,8 +128,11 @@ impl DecisionBuilder<'_, '_> {
     ///
     /// The leader and partition epochs show whether the leader acted on current metadata. Every member must
     /// be a replica on an active broker, and its broker epoch must be current, because a broker that has
-    /// restarted may have lost records (KIP-903). No replica may join while the leader is still marked
-    /// ineligible ([`INELIGIBLE`]): a leader resigns by setting that mark, so it could not resign again.
+    /// restarted may have lost records (KIP-903).
+    ///
+    /// An unclean election can choose a leader that is marked ineligible ([`INELIGIBLE`]). No replica may
+    /// join its ISR until it has cleared that mark, because setting the mark is how a leader resigns, and it
+    /// could not resign again while the mark is still set.
     fn check_isr_request(
         &self,
         from: NodeId,
@@ -171,9 +188,10 @@ impl DecisionBuilder<'_, '_> {
 /// reassignment waits for before it removes replicas. The leader confirms this by requesting the unchanged
 /// ISR.
 ///
-/// A request that adds a replica does not prove a sync, because that replica may have been in the ISR before
-/// without knowing that it was removed. A request that ends a leader recovery (KIP-704) does not count
-/// either, because it does not prove that the leader has scrubbed its log (ADR 0062).
+/// A request that adds a replica is no confirmation. A replica does fsync before it first joins the ISR, but
+/// it can leave and rejoin without learning that it has left, and then skips that step. A request that ends a
+/// leader recovery (KIP-704) also has an unchanged ISR, but does not count either, because the leader may not
+/// have checked its log for corruption yet (ADR 0062).
 fn confirms_log_sync(partition: &Partition, isr: &[NodeId]) -> bool {
     let is_unchanged = isr.len() == partition.isr.len() && isr.iter().all(|node| partition.is_in_sync(*node));
     is_unchanged

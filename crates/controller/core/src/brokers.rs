@@ -1,4 +1,16 @@
-//! Brokers: registration, sessions and fencing (KIP-500, KIP-631, KIP-841, KIP-966).
+//! The active controller's handling of brokers: registration, sessions and fencing (KIP-500, KIP-631,
+//! KIP-841, KIP-966).
+//!
+//! The submodules handle registrations and heartbeats. This file has the three ways in which the controller
+//! takes a broker out of its ISRs and leaderships without being asked by that broker:
+//!
+//! - `fence_stale`: its session has timed out.
+//! - `on_broker_lost`: there is evidence that its process has ended, so the controller need not wait for the
+//!   timeout. Kafka has no such shortcut.
+//! - `unregister_broker`: an operator removes it from the cluster.
+//!
+//! Each call is one *decision*, which reads the metadata image and adds metadata records. Sessions and timers
+//! (`self.soft`) are not in the metadata, and exist only in the memory of the active controller.
 
 mod heartbeat;
 mod refusal;
@@ -61,8 +73,9 @@ impl DecisionBuilder<'_, '_> {
             broker_epoch: broker.epoch,
             ..Default::default()
         });
-        // Only a running broker accepts changes of its configs, so no client could remove the cordon once a
-        // drained broker is gone, and the next broker with this id would inherit it.
+        // An operator who empties a broker sets `cordoned.log.dirs`, so that it gets no new replicas. No
+        // client could remove that setting once the broker is gone, and the next broker with this id would
+        // inherit it.
         if self.image().configs.broker(broker.id).get(CORDONED_DIRS).is_some() {
             self.add(ConfigRecord {
                 resource_type: ResourceType::BROKER.0,
@@ -102,6 +115,7 @@ impl DecisionBuilder<'_, '_> {
         if self.check_broker_epoch(id, epoch).is_err() || self.soft.has_heartbeat_after(id, epoch, since) {
             return;
         }
+        // Until its next heartbeat, the broker must not win an unclean election, even if it stays unfenced.
         self.soft.recovery.suspect(id);
         if evidence == BrokerLossEvidence::RefusedConnection && self.is_last_in_sync(id) {
             // A refused connection does not prove that the broker is dead. Fencing it by mistake would take
@@ -128,7 +142,8 @@ impl DecisionBuilder<'_, '_> {
     /// partitions remain.
     fn remove_from_partitions(&mut self, id: NodeId, limit: usize) -> bool {
         let is_affected = |partition: &Partition| {
-            // A cancelled reassignment may be waiting for this broker to repair its replica.
+            // A cancelled reassignment may be waiting for this broker to repair its replica, even outside the
+            // ISR. It must be checked again, because that wait ends when the broker is gone.
             let may_be_awaited = partition.is_reassignment_canceled() && partition.is_replica(id);
             partition.is_in_sync(id) || partition.leader == id || may_be_awaited
         };

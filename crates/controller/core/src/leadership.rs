@@ -1,6 +1,24 @@
 //! Turns the current state of one partition and a requested change into a `PartitionChangeRecord`, like
-//! Kafka's `PartitionChangeBuilder`. This chooses the leader, the ISR and the eligible leader replicas, and
-//! completes reassignments (KIP-455, KIP-704, KIP-858, KIP-966).
+//! Kafka's `PartitionChangeBuilder` (KIP-455, KIP-704, KIP-858, KIP-966).
+//!
+//! The controller uses it whenever an event affects a partition, such as a fenced broker, an AlterPartition
+//! request or an election. The caller creates a [`PartitionChangeBuilder`], sets the fields that should
+//! differ, and calls [`record`](PartitionChangeBuilder::record), which takes these steps:
+//!
+//! 1. It completes a reassignment if all replicas that remain are in the ISR. Unlike in Kafka, one of them
+//!    must first lead and confirm that it has fsynced its log, so that a power failure cannot lose records of
+//!    which the removed replicas had the only durable copies.
+//! 2. It computes the eligible leader replicas (ELR), which are outside the ISR but have all committed
+//!    records.
+//! 3. It elects a leader if necessary: from the ISR, from the ELR if the ISR is empty, and as a last resort a
+//!    replica that may lack records. For that last case, brokers describe their logs in their heartbeats
+//!    (*log reports*), from which the module `recovery` picks the most complete log.
+//! 4. It records what differs, including the last known ELR. That list holds the replicas that have received
+//!    every committed record but may have lost some in a crash, and `recovery` waits for their reports.
+//!
+//! Being marked *ineligible* is unrelated to the ELR. A broker sets that mark on its own replica while its
+//! disk hangs or while it repairs the log, by reporting the reserved log directory id [`INELIGIBLE`], and the
+//! replica then counts as offline.
 
 use ottla_codec::persisted::metadata::PartitionChangeRecord;
 use ottla_metadata::{
@@ -66,7 +84,8 @@ pub(crate) struct PartitionChangeBuilder<'a> {
     pub(crate) is_active: &'a dyn Fn(NodeId) -> bool,
     /// True if a broker's process may have ended, although it is not fenced yet.
     pub(crate) may_be_dead: &'a dyn Fn(NodeId) -> bool,
-    /// True if a replica that remains after the reassignment has synced all committed records to disk.
+    /// True if the leader has confirmed that it has fsynced its log, so that the reassignment may remove
+    /// replicas.
     pub(crate) is_synced: bool,
     /// True if the reassignment is cancelled. It then ends even if some remaining replicas are not in sync.
     pub(crate) is_cancelled: bool,
@@ -86,7 +105,7 @@ pub(crate) struct PartitionChangeBuilder<'a> {
     pub(crate) adding: Vec<NodeId>,
     /// Replicas that a reassignment removes.
     pub(crate) removing: Vec<NodeId>,
-    /// Replica that may have lost records, so that it must not be eligible.
+    /// Replica that may have lost records, so that it must not be in the ELR.
     pub(crate) unclean: Option<NodeId>,
     /// Recovery state that the leader reports (KIP-704).
     pub(crate) recovery: LeaderRecoveryState,
@@ -194,9 +213,10 @@ impl<'a> PartitionChangeBuilder<'a> {
         None
     }
 
-    /// True if a cancelled reassignment must let the added replicas keep leading, because one of the
-    /// `remaining` replicas has marked itself ineligible to repair its log. A compacted log can only resync
-    /// from a healthy leader, and all remaining logs may be corrupt.
+    /// True if a cancelled reassignment must leave the leadership with the added replicas for now, because
+    /// one of the `remaining` replicas has marked itself ineligible in order to repair its log. To repair a
+    /// compacted log, it may have to replicate the log again from a healthy leader, and the added replicas
+    /// may have the only healthy copies.
     fn awaits_repair(&self, remaining: &[NodeId]) -> bool {
         let repairs =
             |node: &NodeId| self.old.directory_of(*node) == Some(INELIGIBLE) && (self.is_active)(*node);
@@ -206,9 +226,9 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// Returns the eligible leader replicas for the requested ISR; none if that ISR has at least `min_isr`
     /// members.
     ///
-    /// The feature can be disabled while the ISR is empty. The eligible replicas then stay until one of them
-    /// leads, because only they have all committed records: without a leader, nothing has been committed
-    /// since.
+    /// The ELR feature can be disabled while the ISR is empty. The eligible replicas are then kept until one
+    /// of them leads, because they are the only replicas with all committed records. They cannot fall behind
+    /// in the meantime, because nothing is committed without a leader.
     fn eligible(&self) -> Vec<NodeId> {
         let left_over = self.old.isr.is_empty() && self.isr.is_empty();
         if (!self.config.elr_enabled && !left_over) || self.isr.len() >= self.config.min_isr {
@@ -299,9 +319,10 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
     }
 
-    /// Updates the last known ELR: the [members](crate::members) that are in neither the ISR nor the ELR
-    /// after `record`. While the partition has no leader, the last leader comes first in the list, because
-    /// Kafka reads it that way.
+    /// Updates the last known ELR: the replicas that have received every committed record (the
+    /// [members](crate::members)), but are in neither the ISR nor the ELR after `record`. While the partition
+    /// has no leader, the last leader comes first in the list, because Kafka takes the first entry for the
+    /// last leader.
     ///
     /// `with_consent` means an unclean election that an operator has requested or enabled. The new leader's
     /// log then defines what is committed, so the former members are dropped: their logs must not replace its

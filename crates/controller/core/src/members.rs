@@ -1,9 +1,20 @@
-//! The *members* of a partition: the replicas that have received every committed record (docs/adr/0081).
+//! Determines the *members* of a partition: the replicas that have received every committed record
+//! (docs/adr/0081).
 //!
-//! The members are the ISR, the eligible leader replicas (ELR), and the last known ELR of KIP-966, which
-//! holds the replicas that left the other two sets because of a crash. Nothing is committed while the ISR is
-//! below `min.insync.replicas`, so a replica that leaves during that time misses no committed record. Unlike
-//! an eligible replica, however, a crashed one may have lost the end of its log.
+//! If all in-sync replicas of a partition crash, each may have lost the end of its log, and the controller
+//! has to compare their logs to choose a leader (see `recovery`). It must know which replicas to wait for and
+//! to trust, because any other replica may lack committed records or hold uncommitted ones. The members
+//! consist of three lists in the partition's metadata (KIP-966):
+//!
+//! - The ISR.
+//! - The eligible leader replicas (ELR), which left the ISR when it was or became smaller than
+//!   `min.insync.replicas`. Nothing is committed with such a small ISR, so they have missed no committed
+//!   record.
+//! - The last known ELR, which holds the replicas that left the other two lists because of a crash. They have
+//!   missed no committed record either, but may have lost some in the crash.
+//!
+//! Both kinds of ELR are only valid for the `min.insync.replicas` under which they were built, so
+//! [`clear_elr`] updates them when that setting changes.
 
 use ottla_codec::{
     persisted::metadata::{ClearElrRecord, PartitionChangeRecord},
@@ -56,8 +67,11 @@ impl ElectionConfig {
     }
 }
 
-/// Returns the records that end the eligibility of replicas when `min.insync.replicas` changes. An empty
-/// topic name means all topics.
+/// Returns the records that update the ELRs when `min.insync.replicas` changes. An empty topic name means all
+/// topics.
+///
+/// Kafka's `ClearElrRecord` comes first and empties both lists. A `PartitionChangeRecord` for each affected
+/// partition then restores the entries that Ottla keeps.
 pub(crate) fn clear_elr(state: &State, name: &str) -> Vec<MetadataEntry> {
     let mut records = vec![state.entry(ClearElrRecord { topic_name: wire(name), ..Default::default() })];
     let mut topics = state.image.topics.one_or_all(name);

@@ -1,7 +1,18 @@
-//! Mirrors of other clusters: their settings and their ACLs (KIP-1279, docs/adr/0079).
+//! Handles `OttlaAlterMirror`, the request that creates and changes mirrors (KIP-1279, docs/adr/0079).
 //!
-//! A mirror has no metadata records of its own. It is stored as [internal state](internal_state) in the
-//! cluster-wide broker configs and in the configs of its topics.
+//! A *mirror* is a named link that replicates topics and ACLs from a *source* cluster into this one. Its
+//! topics are read-only here until a *cutover* ends the replication and makes them writable. The brokers copy
+//! the records, and the controller only stores the state.
+//!
+//! Each request carries one [`MirrorChange`] as JSON. It comes either from an operator's
+//! `kafka-cluster-mirrors` or from a broker that runs the mirror, for example when it has found a new topic
+//! at the source. This file handles the mirror itself, its settings and its ACLs, and the module `topics`
+//! handles the states of its topics. A mirror is *stopped* once the cutover of its last topic has begun, and
+//! then copies nothing more from the source.
+//!
+//! A mirror has no metadata records of its own, so that Kafka can still read the metadata log. It is stored
+//! as [internal state](internal_state): hidden `ottla.state.*` keys among the cluster-wide broker configs and
+//! the configs of its topics.
 
 mod topics;
 
@@ -141,8 +152,12 @@ impl DecisionBuilder<'_, '_> {
         )))
     }
 
-    /// Advances the next producer id far beyond the ids of any source cluster. Otherwise, a new local
-    /// producer could get the id of a mirrored one, and its first batch could be taken for a duplicate.
+    /// Advances the next producer id far beyond the ids of any source cluster, once, when the first mirror is
+    /// created. Mirrored batches keep their producer ids, so a new local producer could otherwise get the id
+    /// of a mirrored one, and its first batch could be taken for a duplicate.
+    ///
+    /// The previous next id is stored, because the ids below it can still collide, and a cutover resets their
+    /// producer state.
     fn separate_producer_ids(&mut self) -> MirrorResult {
         if OLD_PRODUCER_IDS.is_set(self.defaults()) {
             return Ok(());
@@ -234,8 +249,9 @@ impl DecisionBuilder<'_, '_> {
         self.write_state(&ConfigResource::broker_default(), writes)
     }
 
-    /// Adds the records for the writes that change a value. No comparison is needed, because the decision
-    /// has read the current metadata. It does not see its own writes, so it must write each key only once.
+    /// Adds the records for the writes that change a value. Unlike a compare-and-set from another node, these
+    /// writes need no check of the expected value, because they were prepared from the current metadata. That
+    /// metadata does not show the records of this request, so a request must write each key only once.
     fn write_state(
         &mut self,
         resource: &ConfigResource,

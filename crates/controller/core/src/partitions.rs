@@ -1,5 +1,18 @@
-//! Changes partitions within one decision: the partition that a request names, or all partitions that an
-//! event affects.
+//! Applies changes to partitions while the active controller handles one command (a *decision*).
+//!
+//! The rules for leaders and ISRs are in `leadership`, whose [`PartitionChangeBuilder`] knows only one
+//! partition. This module supplies it with the topic's settings and with what the controller knows about each
+//! broker, and adds the resulting record to the decision. There are two entry points:
+//!
+//! - `change` and its variants modify one partition, such as one that a request names. The metadata image
+//!   does not show a decision's own records, so they remember the new state for later parts of the request.
+//! - `change_partitions` modifies all partitions that an event affects, such as the fencing of a broker. It
+//!   reads them from the image, and neither sees nor remembers changes of the same decision.
+//!
+//! A replica may lead if its broker is active, its log directory is online, and its broker has not reported
+//! that the log lacks records which other replicas may have. A replica that is marked *ineligible* counts as
+//! offline. Its broker sets that mark, which is the reserved log directory id [`INELIGIBLE`], while its disk
+//! hangs or while it repairs the log.
 
 use std::sync::Arc;
 
@@ -98,8 +111,9 @@ pub(crate) fn dir_online(image: &Image, partition: &Partition, node: NodeId) -> 
 
 /// True if the state of a replica's log allows it to become or stay the leader.
 ///
-/// A replica that won an election while it was marked ineligible ([`INELIGIBLE`]) stays the leader, because
-/// its broker can clear the mark only after it has learned of the election.
+/// An unclean election can choose a replica that is marked ineligible ([`INELIGIBLE`]). That replica stays
+/// the leader despite the mark, because its broker can clear the mark only after it has learned of the
+/// election.
 fn log_may_lead(
     image: &Image,
     reports: &Recovery,

@@ -2,10 +2,22 @@
 //! (ADR 0048).
 //!
 //! Such a leader is never fenced, so in Kafka it drops its followers from the ISR and writes with `acks=all`
-//! stop. In Ottla, each heartbeat lists the brokers that its sender cannot reach. The controller then either
-//! hands leadership over to another in-sync replica, or removes the affected followers from the ISR. Both
-//! changes are as safe as those for a fenced broker. As in Kafka, the leader stays if it has records written
-//! with `acks=1` that its followers lack.
+//! stop. In Ottla, the active controller works around the broken network links:
+//!
+//! 1. Each heartbeat carries a [`ReachabilityReport`] that lists the brokers that its sender cannot reach. A
+//!    follower that gets no response from its leader tests its links to the other brokers with small requests
+//!    (*probes*), so its report also shows which of them could replace that leader.
+//! 2. At the leader's next heartbeat, the controller chooses a [`Remedy`] for each partition with an in-sync
+//!    follower that cannot reach it. It *hands over* the leadership to a better connected in-sync replica if
+//!    the ISR would otherwise fall below `min.insync.replicas`, or if most replicas cannot reach the leader.
+//!    Otherwise it removes those followers from the ISR, provided that enough replicas remain.
+//! 3. After a handover, the old leader counts as *deposed* for one session timeout, during which it is kept
+//!    out of ISRs so that it does not stall writes again.
+//!
+//! Both remedies are as safe as the changes for a fenced broker. A handover could lose records that were
+//! written with `acks=1`, however, so it waits until the leader has reported that its in-sync followers lack
+//! no such records of the topic. The [`SessionGrant`] in the heartbeat response asks the leader for that
+//! information.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -156,9 +168,12 @@ impl DecisionBuilder<'_, '_> {
         response.unknown_tagged_fields.insert(CONNECTIVITY_TAG, grant.encode());
     }
 
-    /// Keeps a broker that has just handed over its leadership out of the requested ISR, if enough other
-    /// replicas are in sync. If its link drops only large packets, it could otherwise rejoin and stall writes
-    /// a second time.
+    /// Returns the ISR of an AlterPartition request without a deposed broker that the new leader cannot
+    /// reach, or refuses a request that would add such a broker. This applies only if enough other replicas
+    /// are in sync.
+    ///
+    /// If the broker's link drops only large packets, it could otherwise catch up, rejoin the ISR, and stall
+    /// writes a second time.
     pub(crate) fn without_deposed(
         &mut self,
         topic: &Topic,

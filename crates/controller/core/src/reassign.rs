@@ -1,4 +1,21 @@
-//! Reassignments: adding and removing replicas while the partition is in use (KIP-455, KIP-860).
+//! Starts, cancels and lists reassignments, which add and remove replicas while the partition is in use
+//! (KIP-455, KIP-860).
+//!
+//! This module only records the intent in the partition's lists of replicas. The module `leadership`
+//! completes the reassignment later, when the replicas that remain are in the ISR. Unlike Kafka, it also
+//! waits until one of them leads and has confirmed an fsync of its log, because the removed replicas may have
+//! the only durable copies of some records.
+//!
+//! A cancellation removes replicas too, so it waits for the same confirmation. In the meantime, the added
+//! replicas are also listed as being removed, and come first in the list, which marks the reassignment as
+//! cancelled. For a move from `[1, 2]` to `[2, 3]`:
+//!
+//! | State | Replicas | Adding | Removing |
+//! |---|---|---|---|
+//! | In progress | `[2, 3, 1]` | `[3]` | `[1]` |
+//! | Completed | `[2, 3]` | | |
+//! | Cancelled, but still waiting | `[3, 2, 1]` | `[3]` | `[3]` |
+//! | Cancellation completed | `[2, 1]` | | |
 
 use std::sync::Arc;
 
@@ -25,8 +42,9 @@ pub(crate) fn without(from: &[NodeId], what: &[NodeId]) -> Vec<NodeId> {
     from.iter().filter(|node| !what.contains(node)).copied().collect()
 }
 
-/// Checks that a cancellation by the balancer is still safe, because the balancer's snapshot of the cluster
-/// may be out of date.
+/// Checks that a cancellation keeps the replication factor and enough in-sync replicas. Ottla's balancer,
+/// which moves replicas automatically, requests this check with [`SAFE_CANCEL_TAG`], because its view of the
+/// cluster may be out of date.
 fn check_safe_cancel(partition: &Partition, min_isr: usize) -> Result<(), ApiError> {
     let factor = without(&partition.replicas, &partition.removing_replicas).len();
     let in_sync = without(&partition.isr, &partition.adding_replicas).len();
@@ -130,8 +148,9 @@ impl DecisionBuilder<'_, '_> {
         let mut adding = without(target, &partition.replicas);
         removing.sort_unstable();
         adding.sort_unstable();
-        // A reassignment that only waits for the leader's sync, or that is cancelled, would already be over
-        // in Kafka, so the new one inherits nothing from it.
+        // As in Kafka, an empty new list leaves the previous reassignment's `adding` or `removing` list in
+        // place. The exception is a previous reassignment that is cancelled or only waits for the leader's
+        // fsync: in Kafka, it would already be over and its lists would be empty.
         let is_over = partition.reassignment_awaits_fsync() || partition.is_reassignment_canceled();
         self.change(topic, index, |change| {
             change.election = Election::Online;

@@ -1,8 +1,22 @@
-//! Unclean recovery: elects the most complete log if no available replica is known to have all committed
-//! records (KIP-966, docs/adr/0081).
+//! Unclean recovery: elects a leader for a partition when no available replica is known to have all committed
+//! records, for example after a power failure of all its brokers (KIP-966, docs/adr/0081).
 //!
-//! In each heartbeat, a broker reports the state of its logs for all leaderless partitions. The reports can
-//! therefore be soft state: a new controller has them all after one heartbeat interval.
+//! The active controller then compares the logs of the replicas and elects the most complete one:
+//!
+//! 1. In each heartbeat, a broker sends a [`LogReport`] for each of its leaderless partitions. It contains
+//!    the log's offsets and leader epochs, and says whether the broker has found records missing (`loss`).
+//! 2. `store_log_reports` keeps these reports and sets a timer that calls `recover`.
+//! 3. `recover` collects the status of each replica, and the module `choice` picks the winner or decides to
+//!    wait. Unless the topic allows unclean elections, it waits indefinitely for the replicas that had
+//!    received every committed record (the *members*), and up to `ottla.unclean.recovery.timeout.ms` for the
+//!    others.
+//!
+//! The reports are kept only in memory, because a new controller has them all again after one heartbeat
+//! interval.
+//!
+//! A replica that lacks the end of its log, or whose segment files contradict its checkpoint (a *closed*
+//! log), marks itself *ineligible*: its broker reports the reserved log directory id [`INELIGIBLE`] for it.
+//! Other elections treat such a replica as offline, but a recovery still considers its report.
 
 mod choice;
 #[cfg(test)]
@@ -84,8 +98,9 @@ impl Recovery {
         partition.replicas.len() > 1 && report.is_some_and(|report| report.loss.is_some())
     }
 
-    /// True if the election should wait for reports, because the log of the last known leader can be compared
-    /// with the logs of other replicas.
+    /// True if the partition should wait for log reports instead of electing its last known leader, as Kafka
+    /// would. Waiting is pointless if there is only one replica, or if that leader is a Kafka broker, whose
+    /// log cannot be compared because it sends no reports.
     pub(crate) fn waits_for_reports(&self, partition: &Partition) -> bool {
         partition.replicas.len() > 1
             && partition.last_known_leader().is_none_or(|last| !self.cannot_report(last))
@@ -173,8 +188,8 @@ impl DecisionBuilder<'_, '_> {
         let recovery = &self.soft.recovery;
         let status_of = |node| match recovery.report(node, id, partition) {
             _ if !self.state.is_active(node) || recovery.may_be_dead(node) => ReplicaStatus::Absent,
-            // A replica that has lost records stays marked ineligible until it has resynced from a leader, so
-            // its report must count despite the mark.
+            // A replica that has lost records stays marked ineligible until it has replicated the log again
+            // from a leader. There is no leader now, so its report must count despite the mark.
             Some(report) if report.loss.is_some() && partition.directory_of(node) == Some(INELIGIBLE) => {
                 ReplicaStatus::Reported(report)
             }

@@ -1,7 +1,20 @@
-//! Probes unresponsive brokers, and makes this broker fence itself when it is isolated (ADR 0048).
+//! A broker's background task that finds out which other brokers it can reach, and makes it fence itself when
+//! it is isolated from the cluster (ADR 0048).
 //!
 //! An isolated broker would otherwise keep serving stale metadata, so that its clients would never move to
-//! the new leaders. The rules are behind [`SharedConnectivity`], and this module is their driver.
+//! the new leaders. To *fence itself* means that it reports itself as not ready and closes client
+//! connections. It does so when its session with the controller has expired and there is a further sign, such
+//! as another broker's metadata showing it as fenced.
+//!
+//! The rules are in the state behind [`SharedConnectivity`], and this task does their I/O in a loop:
+//!
+//! 1. On each tick, it tells the state when each leader last answered a fetch, and gets back the brokers to
+//!    probe. There are none while fetches and heartbeats get responses.
+//! 2. It sends each of them a *probe*, which is a padded ApiVersions request, and passes the result to the
+//!    state. While this broker's heartbeats fail, a probe also checks whether the other broker's metadata is
+//!    newer and shows this broker as fenced.
+//! 3. It wakes the heartbeat task if the list of unreachable brokers (the *report*) has changed, so that the
+//!    controller can move leaders, and it starts or ends self-fencing.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -101,6 +114,8 @@ impl Driver {
         if state.heartbeats_are_failing()
             && let Some(quorum) = &self.context.quorum
         {
+            // On a controller node, whether the broker counts as isolated also depends on which voters it
+            // reaches.
             let voters: Vec<NodeId> = quorum.view().voters.iter().map(|voter| voter.id).collect();
             state.set_voters(node, &voters);
         }
@@ -122,8 +137,10 @@ impl Driver {
         else {
             return;
         };
-        // A slow identity provider does not make the other broker unreachable. A self-fenced broker needs to
-        // authenticate, however, to learn whether the controller has fenced it.
+        // A probe that waits for this broker's own OAuth token or Kerberos ticket counts as answered, because
+        // a slow identity provider does not make the other broker unreachable. This does not apply while this
+        // broker is self-fenced, because it then needs a real response to learn whether the controller has
+        // fenced it.
         if peer.waits_for_credential() && !replicas.is_self_fenced() {
             replicas.connectivity().state.lock().on_probe_response(id);
         }

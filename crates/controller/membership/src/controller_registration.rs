@@ -73,8 +73,9 @@ fn has_registration(image: &Image, node_id: i32, incarnation: Uuid) -> bool {
     image.controllers.get(&node_id).is_some_and(|known| known.incarnation_id == incarnation)
 }
 
-/// True if the image is newer than this controller's startup, as shown by its own registration. With a
-/// `metadata.version` that predates controller registrations, it is enough to know a leader.
+/// True if the image contains everything that was committed before this process started, which is the case
+/// once it shows this process's own registration. If `metadata.version` predates controller registrations, it
+/// is enough that this node knows the leader of the quorum.
 pub fn has_caught_up(image: &Image, node_id: i32, incarnation: Uuid, has_leader: bool) -> bool {
     let is_old = (1..MIN_RELEASE_FOR_CONTROLLER_CLIENTS.level)
         .contains(&image.feature_level(feature::METADATA_VERSION));

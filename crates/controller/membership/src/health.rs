@@ -1,12 +1,21 @@
-//! Tracks what this node knows about the liveness of every other broker's process (ADR 0011).
+//! A table of what this node knows about whether each other broker's process is still running (ADR 0011).
 //!
-//! The information comes from two connections to each broker. [`neighbors`] maintains the one on which a
-//! broker sends probes, and [`idle_connections`] maintains an idle one on which a controller sends nothing.
-//! They cannot be the same connection: killing a process that has an unread probe resets the connection, and
-//! only an orderly close (FIN) proves that the process has exited.
+//! The operating system closes the connections of a killed broker at once, long before its session expires.
+//! Ottla uses that to fail over quickly. The table has one entry for each run of a broker's process
+//! ([`BrokerIncarnation`]), and two modules fill it, each from its own connection:
 //!
-//! Three modules read this state. `responses` delays Metadata responses, [`presence`](crate::presence) fences
-//! a killed broker, and [`connectivity`](crate::connectivity) does not count a killed broker as unresponsive.
+//! - On a broker, [`neighbors`] sends small requests (*probes*) to the other brokers. It marks one as
+//!   *missing* when the connection is lost, until it responds again or the controller fences it. If the
+//!   connection was closed in an orderly way (FIN) and the port then refuses new ones, the process has
+//!   provably *ended*.
+//! - On a controller, [`idle_connections`] keeps a connection on which nothing is sent. It cannot use the
+//!   probed connection, because killing a process that has an unread probe resets the connection, and a reset
+//!   proves nothing, since a firewall can cause it too.
+//!
+//! Three modules read the table. `responses` delays Metadata responses that would name a missing broker as a
+//! leader. [`presence`](crate::presence) makes the controller fence a killed broker.
+//! [`connectivity`](crate::connectivity), which decides whether this broker is isolated, does not count the
+//! silence of an ended process as a network failure.
 
 pub(crate) mod idle_connections;
 pub mod neighbors;

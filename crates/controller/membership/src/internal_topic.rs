@@ -1,8 +1,17 @@
-//! Keeps a broker's state up to date with an internal topic that any broker may lead (ADR 0083).
+//! Lets a feature on every broker keep an in-memory copy of an internal topic, whichever brokers lead its
+//! partitions (ADR 0083).
 //!
-//! A feature implements [`Subscriber`], and runs [`create`] and [`follow`] for as long as it needs the topic.
-//! A [`LeaderRead`] takes batches from a replica on this broker, and [`VerifiedBatches`] checks batches from
-//! any broker before they are applied.
+//! Tiered storage and the schema registry both store their state in a topic, and each broker that runs them
+//! must read all of it. This module has the parts that they share:
+//!
+//! 1. [`create`] creates the topic if it is missing.
+//! 2. [`follow`] watches the metadata for the topic's leaders. It asks the feature's [`Subscriber`] to group
+//!    the partitions into *sources*, each of which is one leader with the partitions to read from it.
+//! 3. One task for each source calls [`Subscriber::advance`] in a loop, which reads and applies the next
+//!    records. When a leader changes, all tasks are stopped and step 2 is repeated.
+//!
+//! The subscriber does the reading itself, with two helpers: [`LeaderRead`] reads from a replica on this
+//! broker, and [`VerifiedBatches`] checks the batches from any broker before they are applied.
 
 mod batches;
 mod local;

@@ -1,8 +1,19 @@
 //! Compares this node's clock with those of other nodes, and reports unreachable peers (ADR 0049).
 //!
 //! A wrong wall clock can make retention delete fresh records, so each node periodically requests the time
-//! from a few other nodes, its *witnesses*. One such exchange is a *round*. [`ottla_clock::ClockCorrector`]
-//! decides which time to trust, and this module sends and handles the requests.
+//! from a few other nodes, its *witnesses*: the other controllers and, if it is a broker, a few brokers. One
+//! such exchange is a *round*. This module sends and handles the requests, which use Ottla's private API
+//! OttlaNetwork, and passes the result of each round to [`ottla_clock::ClockCorrector`], which decides which
+//! time to trust:
+//!
+//! - A time is *confirmed* if most of the compared system clocks agree on it. If this machine's clock jumps
+//!   away from the confirmed time, the node keeps using the confirmed time.
+//! - This machine's clock is *skewed* if it differs from those of the other nodes by more than a tolerance.
+//! - After startup, expiry by age is *paused* until another node has reported its time, or the node has found
+//!   that there is no other node.
+//!
+//! The responses also list the peers that a node cannot reach, so that operators can query them with the same
+//! API.
 
 mod handler;
 mod notices;
@@ -136,6 +147,7 @@ impl NetworkWatch {
             return;
         }
         let corrector = clock.corrector();
+        // Retry on the next tick while no node responds and nothing can expire until one does.
         let pause_ms = if corrector.is_expiry_paused() && last.connectivity == Connectivity::Isolated {
             0
         } else if corrector.confirmed().is_none() || corrector.is_skewed() || last.silent > 0 {
@@ -181,7 +193,8 @@ impl NetworkWatch {
         round
     }
 
-    /// Returns this node's connectivity, assuming that no other node responds.
+    /// Returns the connectivity to record for a round in which no other node responds. The active controller
+    /// counts as connected even then, unless it has no other node to ask.
     fn assumed_connectivity(&self, controller: &ActiveController) -> Connectivity {
         // Only the active controller can be sure that its image has all nodes.
         let quorum = controller.access().quorum.as_ref();

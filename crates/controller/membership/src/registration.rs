@@ -1,4 +1,17 @@
-//! Registers this broker and keeps its session alive with heartbeats (KIP-631).
+//! Registers this broker and keeps its session alive with heartbeats (KIP-631), like Kafka's
+//! `BrokerLifecycleManager`.
+//!
+//! The server calls these steps in order:
+//!
+//! 1. [`register`] obtains the broker epoch. The broker is still fenced.
+//! 2. [`Registration::unfence`] sends heartbeats until the controller unfences the broker.
+//! 3. [`Registration::start_heartbeats`] sends the periodic heartbeats in the background.
+//! 4. [`Registration::controlled_shutdown`] asks the controller to move leadership to other brokers.
+//!
+//! Heartbeats carry two tagged fields of Ottla's own, which Kafka's controllers ignore. *Log reports* give
+//! the offsets and leader epochs of this broker's replicas of partitions without a leader, so that the
+//! controller can elect the most complete log. The *connectivity* field and its counterpart in the response
+//! serve to detect a broker that is isolated from the cluster (`connectivity`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -164,8 +177,9 @@ pub fn request(
     cluster_id: &str,
     incarnation: Uuid,
 ) -> BrokerRegistrationRequest {
-    // Sending the previous epoch promises that no record is missing (KIP-966). It is known only after a clean
-    // shutdown, and only if all log directories agree on it.
+    // Sending the previous broker epoch promises that no record is missing (KIP-966). It is therefore sent
+    // only after a clean shutdown, if all log directories agree on it, none has failed, and no fsynced
+    // records were found missing at startup (`started_with_loss`).
     let has_all_records = replicas.failed_dirs() == 0 && !replicas.started_with_loss();
     let mut epochs = dirs.iter().map(LogDir::previous_broker_epoch);
     let first = epochs.next().flatten();
@@ -312,8 +326,9 @@ impl Registration {
         }
     }
 
-    /// Starts sending heartbeats. A failed log directory, a change of the cordoned directories and a log
-    /// without a leader are reported immediately. Exits the process after a fatal failure of log directories.
+    /// Starts sending heartbeats. A heartbeat is sent early if a log directory fails, the cordoned
+    /// directories or the connectivity change, or there is a new log report. Exits the process after a fatal
+    /// failure of log directories.
     pub fn start_heartbeats(self, interval: Duration, dirs: DirWatch) -> Task {
         let level = self.context.image.load().feature_level(feature::METADATA_VERSION);
         if self.request.log_dirs.len() > 1 && level < directory::LEVEL {

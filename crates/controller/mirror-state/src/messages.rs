@@ -1,5 +1,22 @@
 //! The request of OttlaAlterMirror, and the JSON encoding of all messages about mirrors.
 //!
+//! A *mirror* continuously copies topics of a source cluster, with their offsets, into read-only *mirror
+//! topics* of this cluster (KIP-1279). The *cutover* ends the copying and makes the topics writable. A
+//! planned cutover first waits until everything has been copied, whereas an emergency cutover works without
+//! the source.
+//!
+//! OttlaAlterMirror is the private API with which the operator's tool, and the brokers that do the copying,
+//! ask the controller to change a mirror. These changes move a topic between its states:
+//!
+//! | Change | Transition |
+//! |---|---|
+//! | `Start` | from a writable topic to `Starting`, in which it is read-only and its own transactions end |
+//! | `CopyTopic` | from a missing topic, or from `Starting`, to `Mirroring` |
+//! | `Pause`, `Resume` | from `Mirroring` to `Paused`, and back |
+//! | `Stop`, `StopAt` | to `Stopping`, in which leaders abort the transactions that the source left open |
+//! | `Finish` | from `Stopping` to `Stopped`, in which the topic is writable |
+//! | `Cancel` | from `Stopping` back to `Mirroring` |
+//!
 //! The request has no `Debug`, because settings hold secrets.
 
 use bytes::Bytes;
@@ -50,19 +67,21 @@ pub enum MirrorChange {
     Stop(Vec<String>),
     /// Begins a planned cutover, in which each topic's partitions must keep all records up to these offsets.
     StopAt(Vec<(String, Vec<Offset>)>),
-    /// Lets failed partitions resume mirroring.
+    /// Lets failed partitions resume mirroring. Each is given as topic, partition and the operator's consent.
     Recover(Vec<(String, i32, Consent)>),
     /// Completes the cutover of topics, each with the first leader epoch for local writes.
     Finish(Vec<(String, LeaderEpoch)>),
-    /// Cancels the cutover of the topic with this first local leader epoch, so that it is mirrored again.
+    /// Cancels a topic's cutover, so that it is mirrored again. The leader epoch identifies the cutover, as
+    /// in `Finish`.
     Cancel(String, LeaderEpoch),
     /// Creates or updates a topic.
     CopyTopic(MirrorTopicSpec),
-    /// Raises the leader epochs of partitions above the given ones.
+    /// Raises the leader epochs of partitions above the given ones, so that they stay ahead of the source's.
     RaiseEpochs(Vec<(String, i32, LeaderEpoch)>),
     /// Creates ACLs.
     AddAcls(Vec<Acl>),
-    /// Deletes the mirror's own ACLs, by the second halves of their ids.
+    /// Deletes ACLs that this mirror has created. Each is given by the lower half of its id, because the
+    /// upper half identifies the mirror.
     RemoveAcls(Vec<u64>),
 }
 
@@ -81,14 +100,17 @@ pub struct MirrorTopicSpec {
     pub replicas: Option<i16>,
     /// Changed configs. `None` removes a value.
     pub configs: Vec<(String, Option<String>)>,
-    /// Turns a starting topic into a mirror topic. Set once all its leaders have sealed their logs, in this
-    /// leader epoch or later.
+    /// Moves a topic from `Starting` to `Mirroring`. It is set once the leaders of all partitions have
+    /// reported, in this leader epoch or a later one, that no local transaction is open anymore (the logs are
+    /// *sealed*).
     pub sealed_epoch: Option<LeaderEpoch>,
-    /// For each partition, an offset and its time in milliseconds, as `Progress::complete_at` returns them.
+    /// The progress to store for each partition: an offset that the local log has reached, and the wall-clock
+    /// time in milliseconds at which that offset was the end of the source's log.
     pub complete_at: Option<Vec<(Offset, i64)>>,
 }
 
-/// An operator's consent for one partition. It covers only the records that the operator was shown.
+/// An operator's permission for a failed partition to resume mirroring at the cost of records. It covers only
+/// the records that the operator was shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Consent {
     /// The leader may remove records.

@@ -1,7 +1,20 @@
-//! Mirrors and their topics in the metadata, as Ottla's own [state](ottla_config::state).
+//! Defines how mirrors and their topics are stored in the cluster metadata, and reads them from an image.
 //!
-//! Mirrors and their settings are stored in the cluster-wide default broker configs, and the state of each
-//! topic in that topic's configs.
+//! A *mirror* continuously copies topics of a source cluster, with their offsets, into read-only *mirror
+//! topics* of this cluster. The *cutover* ends the copying and makes the topics writable. The controller
+//! writes the state, and the brokers that do the copying read it.
+//!
+//! So that Kafka can still read the metadata, the state has no record types of its own, but is kept in
+//! [hidden dynamic configs](ottla_config::state). Mirrors and their settings are in the cluster-wide default
+//! broker configs, and the state of each topic is in that topic's configs. For each partition, the topic's
+//! state can include:
+//!
+//! - [`COMPLETE`]: when the local log last had everything that the source had. A new leader needs this time
+//!   to tell whether compaction at the source may have removed a tombstone before it was copied.
+//! - [`DRAINED`]: the end offset that a planned cutover must preserve. Such a cutover first *drains* the
+//!   source, that is, waits until everything has been copied.
+//! - [`CONSENTS`]: the operator's permission to truncate or skip records, so that a failed partition can
+//!   resume mirroring.
 
 use std::sync::Arc;
 
@@ -19,12 +32,13 @@ use crate::{Consent, Values};
 pub const MIRRORS: StateKey<Mirror> = StateKey::new("ottla.state.mirrors.", 1);
 /// The operator's settings, keyed by `<mirror>.<setting>`.
 const SETTINGS: StateKey<String> = StateKey::new("ottla.state.mirror.setting.", 1);
-/// The same for the settings of TLS and SASL.
+/// Like [`SETTINGS`], for the settings of TLS and SASL, which may contain secrets.
 const SECRETS: StateKey<String> = StateKey::new("ottla.state.secret.mirror.setting.", 1);
 /// See [`old_producer_ids`].
 pub const OLD_PRODUCER_IDS: StateKey<ProducerId> = StateKey::new("ottla.state.mirror.old-producer-ids", 1);
-/// A topic's [`MirrorTopicSpec::complete_at`](crate::MirrorTopicSpec::complete_at), by chunk of partitions.
-/// Each value holds the earliest time among the chunk's partitions, and the offset of each.
+/// The progress of a topic, by chunk of partitions. For each partition, the leader reports an offset that its
+/// log has reached and the time at which that offset was the source's end. Each value holds the earliest of
+/// these times in the chunk, and the offset of each partition.
 pub const COMPLETE: StateKey<(i64, Vec<Offset>)> = StateKey::new("ottla.state.mirror.complete.", 1);
 /// A topic's [`MirroredTopic::drained_ends`], by chunk of partitions.
 pub const DRAINED: StateKey<Vec<Offset>> = StateKey::new("ottla.state.mirror.drained.", 1);
@@ -74,14 +88,16 @@ pub fn release(configs: &ConfigValues) -> Result<Vec<StateWrite>, UnreadableStat
     Ok([clear_partitions(configs)?, vec![TOPIC.write(configs, None)?]].concat())
 }
 
-/// Returns the number of producer ids that this cluster had issued before its first mirror. Later ids are far
-/// from those of any source.
+/// Returns the number of producer ids that this cluster had issued before its first mirror. Mirrored batches
+/// keep the source's producer ids, so at that point the controller advanced the next id far beyond those of
+/// any source, to avoid collisions.
 pub fn old_producer_ids(image: &Image) -> ProducerId {
     OLD_PRODUCER_IDS.get(image.configs.broker_default()).ok().flatten().unwrap_or(ProducerId::MAX)
 }
 
 /// Returns the name of a topic that a mirror keeps read-only.
 pub fn any_read_only_topic(image: &Image) -> Option<&str> {
+    // The key is set with the first mirror, so without it there is no need to scan the configs.
     if !OLD_PRODUCER_IDS.is_set(image.configs.broker_default()) {
         return None;
     }
@@ -98,7 +114,7 @@ pub struct Mirror {
     pub values: Values,
     /// Cluster id of the source.
     pub cluster_id: String,
-    /// First half of the ids of its ACLs.
+    /// The upper half of the ids of the ACLs that this mirror creates, by which it recognizes them.
     pub acl_tag: u64,
     /// True after the cutover of all topics. From then on, no topics are added and no ACLs are synchronized.
     pub is_stopped: bool,
@@ -138,7 +154,8 @@ pub struct MirroredTopic {
     pub source_id: Option<TopicId>,
     /// Wall-clock time at which it became a mirror topic.
     pub since: Millis,
-    /// Leader epoch in which it became read-only, as in a failback. `None` if the mirror has created it.
+    /// Leader epoch in which an existing writable topic was made read-only in order to be mirrored, as in a
+    /// failback. `None` if the mirror has created the topic.
     pub start_epoch: Option<LeaderEpoch>,
     /// Batches from this leader epoch on were written locally. `None` before the cutover.
     pub own_epoch: Option<LeaderEpoch>,
@@ -186,8 +203,10 @@ impl MirroredTopic {
         Ok(())
     }
 
-    /// Returns a wall-clock time at which the log was complete, in the sense that it had every tombstone for
-    /// the records that it contained. Record timestamps cannot provide this, because producers choose them.
+    /// Returns a wall-clock time at which the log was complete, in the sense that it had every tombstone of
+    /// the source for the records that it contained. This is the time from [`COMPLETE`], but at least the
+    /// creation time if the mirror created the topic, because it was empty then. Record timestamps cannot
+    /// provide this time, because producers choose them.
     pub fn complete_at(&self, partition: i32, log_end: Offset) -> Option<Millis> {
         stored_time(&self.configs, partition as usize, log_end)
             .max(self.start_epoch.is_none().then_some(self.since))

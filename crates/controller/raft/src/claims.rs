@@ -1,7 +1,16 @@
-//! Decides which process is a static voter, if several claim its node id (ADR 0047).
+//! Decides which process counts as a static voter, if several controllers run with its node id (ADR 0047).
 //!
-//! Such processes share one raft id, so together they could vote twice in one term. They can be told apart by
-//! their directory ids, and the one that responds at the voter's configured address counts as the voter.
+//! This happens, for example, if a controller was replaced and the old machine is still running or comes
+//! back. Raft identifies a static voter (`controller.quorum.voters`) by its node id alone, so the two
+//! processes could vote twice in one term. They can be told apart by their directory ids, so this controller
+//! accepts one directory per node, the *holder*, and `Handle::deliver` refuses messages from any other.
+//!
+//! The first holder is the directory that the metadata log names, or else the first one that is heard from.
+//! Another directory takes over in two cases:
+//!
+//! - It responds to a request that was sent to the voter's configured address.
+//! - It sends a message after the holder has gone *silent*, meaning that a request to the node failed or its
+//!   connection closed. This does not apply to a directory that was itself replaced earlier.
 
 use std::collections::{HashMap, VecDeque};
 

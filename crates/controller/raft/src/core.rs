@@ -1,15 +1,24 @@
-//! One member of the quorum, without thread, clock or disk.
+//! One controller's member of the metadata quorum, built on raft-rs, without thread, clock or disk.
 //!
 //! The member replicates a [`StateMachine`], called "the machine" in this crate; in production it is the
-//! controller. It has two logs: raft's own log of entries, and the Kafka-format metadata log, which receives
-//! the batch of each entry once that is committed.
+//! controller. The member has two logs: raft's own log of entries, and the Kafka-format metadata log, which
+//! receives the batch of each entry once that is committed. On the leader, a command passes through these
+//! steps:
 //!
-//! Callers pass time and random numbers with every call ([`Ctx`]). Persistent data is behind [`Disk`].
-//! Effects come out as [`Output`].
+//! 1. The machine *decides* it, which yields records and a response. The records are proposed as a raft
+//!    entry.
+//! 2. Once the entry is committed, every member applies the records and appends them to its metadata log.
+//! 3. The response is emitted, with the token that the caller gave the command.
 //!
-//! In each round, the caller passes events to the core and then calls [`Core::process`]. The core emits a
-//! message that acknowledges written data only after the disk has synced that data. To simulate a crash, drop
-//! the core and open another one on the same disk.
+//! The caller is the driver thread (`driver.rs`) or a simulation. It works in *rounds*: it passes events to
+//! the core, and then calls [`Core::process`], which emits the effects as [`Output`]. Time and random numbers
+//! come with every call ([`Ctx`]), and persistent data is behind [`Disk`]. The core emits a message that
+//! acknowledges written data only after the disk has fsynced that data. To simulate a crash, drop the core
+//! and open another one on the same disk.
+//!
+//! Raft-rs identifies members by a *raft id*, which is derived from the node id and the id of the metadata
+//! directory. A member whose raft state is new or incomplete is *rejoining*: it follows the leader, but does
+//! not count as a voter until it has caught up (`rejoin.rs`).
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -77,7 +86,7 @@ pub struct Core<M: StateMachine> {
     /// Responses that the next round emits.
     responses: VecDeque<(RequestToken, Result<M::Response, SubmitError>)>,
     voter_changes: voters::VoterChanges,
-    /// Term in which this member proposed a leader change record.
+    /// The last term in which this member, as leader, proposed the leader change record that opens a term.
     opened_term: u64,
     /// Index and term of the last applied entry.
     applied: (u64, u64),
@@ -99,7 +108,8 @@ pub struct Core<M: StateMachine> {
     own_messages: Vec<Message>,
     /// Tracks observers that can reach a follower but not this leader.
     stranded: StrandedObservers,
-    /// Earliest time of the next handover, on the clock [`time::Timers::awake`].
+    /// Earliest time at which this leader may again hand over to a follower that more observers can reach, on
+    /// the clock [`time::Timers::awake`].
     next_handover: Millis,
     /// True once this member is shutting down. It accepts no commands, and transfers its leadership if it
     /// leads.
@@ -263,6 +273,7 @@ impl<M: StateMachine> Core<M> {
         let from = message.from;
         let raft = &self.raw.raft;
         match message.msg_type() {
+            // Ottla reuses this type for a follower's report that an observer has contacted it.
             MessageType::MsgUnreachable => return self.record_observer_report(&message),
             // A pre-vote from the leader means that it has resigned or restarted, so its followers need not
             // wait for the election timeout.
@@ -327,12 +338,14 @@ impl<M: StateMachine> Core<M> {
         }
     }
 
-    /// Processes all events and commands that were passed in.
+    /// Ends a round: advances the timers, writes and applies entries, and emits the effects of all events and
+    /// commands that were passed in.
     ///
     /// # Errors
     /// If the disk fails or holds unreadable data. The core must not be used after that.
     pub fn process(&mut self, ctx: &mut Ctx<'_>, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
         if self.is_rejoining() {
+            // Record this durably first, so that a restart does not restore the vote prematurely.
             self.raw.mut_store().set_rejoining(true)?;
         }
         loop {

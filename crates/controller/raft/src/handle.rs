@@ -1,4 +1,16 @@
-//! The handle through which the rest of the process talks to the driver's thread.
+//! The handle through which the rest of the process talks to this controller's member of the metadata quorum.
+//!
+//! The member runs on its own thread, the *driver*. A [`Handle`] never waits for that thread: it puts
+//! commands, raft messages and network events into the driver's queue, and reads the status that the driver
+//! publishes. It also keeps three kinds of state itself:
+//!
+//! - The progress of observers that fetch the metadata log, for `DescribeQuorum`.
+//! - The connection that carried each controller's last message. If the leader's connection closes, the
+//!   member starts an election without waiting for a timeout.
+//! - Which process counts as a static voter ([`Claims`]). Raft identifies members by a *raft id*, which
+//!   normally includes the directory id, but a static voter has a *plain* raft id that is derived from the
+//!   node id alone. Two processes with that node id could vote twice in one term, so the messages of only one
+//!   are accepted.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -46,7 +58,8 @@ pub(crate) enum Event<M: StateMachine> {
     PeerAnnounced(PeerInfo, u64),
     /// The connection that carried this node's last message was closed.
     Lost(NodeId),
-    /// A second process claims this raft id.
+    /// A second process uses this plain raft id. The driver sends a request to the voter's address, because
+    /// the process that responds there counts as the voter.
     Contested(u64),
     ObserverAsked(NodeId),
     Unreachable(u64),
@@ -195,7 +208,8 @@ impl<M: StateMachine> Handle<M> {
         let valid_raft_ids = [if is_plain { plain } else { own }, own];
         let mut messages =
             messages.into_iter().filter(|message| valid_raft_ids.contains(&message.from)).peekable();
-        // A node that is not a member yet sends no messages, so every announcement is passed on.
+        // Pass the sender's identity on if it has changed, or if the request has no messages. A node that is
+        // not a member yet repeats such empty requests until a leader adds it.
         if previous.as_ref() != Some(&sender) || messages.peek().is_none() {
             self.notify(Event::PeerAnnounced(sender, sender_raft_id));
         }

@@ -1,4 +1,7 @@
-//! Voters of the quorum, and their raft ids.
+//! Voters of the metadata quorum, and their raft ids.
+//!
+//! A *raft id* is a member's number in raft-rs. It is derived from the node id and the id of the metadata
+//! directory, except that a static voter has a *plain* raft id, derived from the node id alone.
 
 use std::sync::Arc;
 
@@ -52,8 +55,8 @@ impl Membership {
         Self { kraft_version, voters, replaced: Vec::new() }
     }
 
-    /// Sets the voters, and remembers the directory ids of the removed ones, because a successor may be added
-    /// much later.
+    /// Sets the voters, and remembers the directory ids of the removed ones, so that a removed machine that
+    /// comes back cannot take the vote from a later voter with the same node id.
     pub(crate) fn set_voters(&mut self, voters: Vec<Voter>) {
         for old in std::mem::replace(&mut self.voters, voters) {
             if !old.directory_id.is_nil() {

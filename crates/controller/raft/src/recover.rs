@@ -1,8 +1,18 @@
-//! Recovery after a shutdown or crash: reads the newest intact checkpoint, then the metadata log, then the
-//! entries that only raft's log has.
+//! Recovers a controller's state at startup, and repairs its files after a crash or corruption.
 //!
-//! If these are inconsistent, a member of a quorum with several voters discards raft's state and rejoins (ADR
-//! 0025). A single voter continues from the metadata log instead, provided that log is complete (ADR 0009).
+//! The metadata is stored in three places: checkpoint files (snapshots), the Kafka-format metadata log with
+//! the committed batches, and *raft's state*, which is raft's own log, term and vote in a RocksDB store.
+//! Every batch is written to raft's log first, so after a crash the metadata log may lag behind raft's log,
+//! but should never be ahead of it. [`recover`] takes these steps:
+//!
+//! 1. It marks raft's state as unusable if its log has a gap or ends before the metadata log, which means
+//!    that the store has lost writes or that Kafka has used the directory.
+//! 2. It loads the newest intact snapshot and replays the metadata log. A corrupt tail is truncated if raft's
+//!    log still has those batches.
+//! 3. It compares the two logs to find the last applied entry. Raft applies the later ones again.
+//! 4. If raft's state is missing or unusable, it creates a new one. A single voter continues from the
+//!    metadata log, provided that log is complete (ADR 0009). Any other member *rejoins*: it does not count
+//!    as a voter until it has caught up with the others (ADR 0025).
 
 use std::collections::VecDeque;
 
@@ -72,6 +82,7 @@ pub(crate) fn recover<M: StateMachine>(
             Err(error) => return Err(error),
         }
     }
+    // The epoch in the `quorum-state` file shows whether this node took part in a term that its logs lack.
     let recorded_term = u64::try_from(files.recorded_epoch()?.unwrap_or(0)).unwrap_or(0);
     // The first voter of a dynamic quorum looks like a single voter if it has lost both logs, although other
     // voters may have joined since.
@@ -131,7 +142,8 @@ fn is_longer(log: &dyn MetadataLog, raft_end: Offset) -> bool {
 /// keeping.
 fn is_outdated<S>(raft: &RaftStore, replayed: &ReplayedState<S>) -> bool {
     if raft.lost_term().is_some() && raft.last_entry_index() <= 1 {
-        // No leader has reached this member yet. The operator may still change `controller.quorum.voters`.
+        // This member is rejoining and has no entries yet. With static voters, its state is created anew,
+        // because the operator may have changed `controller.quorum.voters` since the last startup.
         return replayed.quorum.kraft_version == 0;
     }
     // Ottla syncs a new term before it writes anything in it, so a later epoch in the metadata log must come

@@ -1,8 +1,15 @@
-//! All groups of one partition: finds the group of each command and runs the timers.
+//! The group coordinator for one partition of `__consumer_offsets`: finds the group of each command and runs
+//! the timers.
 //!
-//! Each command results in a *decision*: records to append, and responses. Changes to members are applied
-//! while the decision is made, and a journal remembers how to undo them in case the log refuses the records.
-//! Offsets change only once the log has accepted their records.
+//! [`Groups`] does no I/O. A *shard*, which owns the partition's log, calls it through the traits [`Core`]
+//! and [`Coordinator`]:
+//!
+//! 1. `load` replays each record when this broker becomes the leader, and `lead` then starts the timers.
+//! 2. `decide` turns each command into a *decision*: records to append, and responses. Changes to members are
+//!    applied immediately, and a journal remembers how to undo them.
+//! 3. If the log takes the records, `accept` is called, and only then do committed offsets change. If it
+//!    refuses them, for example because the batch is too large, `on_append_refused` undoes the changes to
+//!    members and turns the responses into errors.
 
 mod classic;
 mod consumer;
@@ -50,8 +57,9 @@ pub struct Groups {
     groups: HashMap<Arc<str>, Group>,
     shared: GroupsContext,
     open_transactions: OpenTransactions,
-    /// Tombstones that are missing from the log, by group. They are for the keys of a type that the group had
-    /// earlier.
+    /// Tombstones that loading found to be missing from the log, by group. They are for the keys of a type
+    /// that the group had earlier, and are written later, because those keys would otherwise bring back old
+    /// members after compaction.
     missing_tombstones: BTreeMap<Arc<str>, Vec<Record>>,
     journal: UndoJournal,
 }
@@ -321,7 +329,8 @@ impl Coordinator for Groups {
         previous.is_inseparable_from(next)
     }
 
-    /// Reconciling a member takes time in proportion to its number of partitions.
+    /// True if the command may take more than a few milliseconds, because it concerns a member with many
+    /// partitions. Reconciling a member takes time in proportion to their number.
     fn is_long(&self, command: &Command) -> bool {
         let (group, member_id, instance_id) = match command {
             Command::Consumer(ConsumerCommand::Heartbeat(ConsumerHeartbeat { member, .. })) => {
@@ -361,13 +370,15 @@ impl Coordinator for Groups {
         true
     }
 
-    /// A transactional producer resumes from the stable offset that it fetches. If a deposed coordinator
-    /// returned a stale offset, the producer's commits would still be accepted, and it would write
-    /// duplicates.
+    /// True for an OffsetFetch with `require_stable`, whose response must wait until a later write has
+    /// confirmed this broker's leadership. A transactional producer resumes from the offset that it fetches.
+    /// If a deposed coordinator returned a stale offset, the producer's commits would still be accepted, and
+    /// it would write duplicates.
     fn needs_confirmation(command: &Command) -> bool {
         matches!(command, Command::Offsets(OffsetsCommand::Fetch(fetch)) if fetch.require_stable)
     }
 
+    /// Returns a record that changes no state, whose commit confirms this broker's leadership.
     fn barrier(&mut self) -> Vec<Record> {
         // Clear the journal, so that a refusal of the barrier does not undo the previous decision.
         self.journal = UndoJournal::default();

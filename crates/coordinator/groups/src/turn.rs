@@ -1,5 +1,14 @@
-//! The context in which the group coordinator handles one command, and the records, responses and undo steps
-//! that it collects meanwhile.
+//! The context in which the group coordinator handles one command.
+//!
+//! The coordinator does no I/O. For each request or timer it makes a *decision*: the records to append to
+//! `__consumer_offsets`, and the responses to send once these records are durable. Its caller, the *driver*,
+//! carries out the decision. Every handler receives a [`DecisionContext`], from which it reads the time, the
+//! configuration and the cluster metadata, and to which it adds records, responses, timers and background
+//! work.
+//!
+//! Handlers change the members in memory immediately, although the log may still refuse the records. With
+//! each change they therefore register an [`Undo`] step, which the coordinator keeps in its undo journal
+//! until the next decision.
 
 use std::sync::Arc;
 
@@ -79,8 +88,9 @@ impl DecisionContext<'_, '_> {
         self.ctx.wall.0
     }
 
-    /// Returns the earliest wall clock time that could be correct, which expiry uses, in milliseconds since
-    /// the epoch.
+    /// Returns the earliest wall clock time that could be correct, in milliseconds since the epoch. It lags
+    /// behind the wall clock while the nodes' clocks are unconfirmed or disagree. Expiry uses it, so that a
+    /// clock that is ahead cannot delete fresh offsets.
     pub(crate) fn earliest_ms(&self) -> i64 {
         self.ctx.earliest.0
     }

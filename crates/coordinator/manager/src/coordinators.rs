@@ -1,8 +1,17 @@
-//! Manages the shards of one internal topic on this broker.
+//! Runs the group, transaction or share coordinators of this broker, one [`Coordinators`] per internal topic.
 //!
-//! A shard is a partition of the topic that this broker leads, together with the coordinator that runs on it.
-//! This module loads and drops shards as leadership changes, and routes each request to the shard that owns
-//! its group id or transactional id.
+//! A *shard* is a partition of the topic that this broker leads, together with the coordinator state that was
+//! loaded from it. Each new metadata image opens a shard for every partition that this broker has begun to
+//! lead, and closes the others. Request handlers call [`Coordinators::submit`], which hashes the group id or
+//! transactional id to find its shard.
+//!
+//! A shard's lock is held while it appends to the log, so one bad disk could block everything that visits all
+//! shards. A shard is called *stuck* if its lock is held while its disk is in one of these states:
+//!
+//! - *Stalled*: a write has been running for over a second. Timers and metrics skip the shard, and requests
+//!   to all shards get an error for it.
+//! - *Hung*: an operation has exceeded `ottla.log.dir.hang.timeout.ms`. The next metadata image drops the
+//!   shard, and closes it on another thread, because closing needs the lock.
 
 use std::{
     collections::BTreeMap,

@@ -1,9 +1,24 @@
-//! Drives one shard: appends its records, runs its timers, and sends the responses to waiting requests.
+//! Does the I/O for one *shard*: a partition of an internal topic that this broker leads, together with the
+//! group, transaction or share coordinator that runs on it.
 //!
-//! The coordinator's core does no I/O, so the driver locks the shard, lets the core decide, and appends the
-//! resulting records while it still holds the lock. If the append is not durable immediately, a background
-//! task waits for its replication and then commits it in the shard, which releases the responses and side
-//! effects that depend on it.
+//! The coordinator itself (the *core*) does no I/O. It turns each command into a *decision*, which consists
+//! of records and responses. The [`Shard`] around it holds back each response until all records before it are
+//! *durable*, that is, replicated to the ISR. The [`Driver`] connects the two with the log:
+//!
+//! 1. The thread that handles a request or a timer locks the shard and lets the core decide.
+//! 2. `carry_out` appends the records under the same lock, so that the log has the order of the decisions,
+//!    and tells the shard how many of them the log has accepted.
+//! 3. Unless the append is durable immediately, the task `watch_appends` waits for its replication.
+//! 4. The driver *commits* the shard's *position*, which counts the accepted records. That releases the
+//!    responses and the side effects (*work*, such as sending transaction markers) that depend on these
+//!    records.
+//!
+//! If replication takes too long, the waiting requests fail, and the shard is *stalled* until all its records
+//! are durable. This is unrelated to a stalled disk, on which a write is slow.
+//!
+//! A broker that has been deposed without knowing it cannot make records durable. Reads that must not be
+//! stale therefore wait for a later record, and if no request writes one, the driver appends a *barrier*, a
+//! record without effect.
 
 mod append;
 mod memory;
@@ -152,7 +167,7 @@ impl<C: HostedCoordinator> Driver<C> {
     /// Starts serving requests with a loaded core. Does nothing if leadership was lost during the load.
     pub(crate) fn lead(self: &Arc<Self>, core: C) {
         let state = &mut *self.lock();
-        // `kept` are the commands that the shard has put off until it leads.
+        // `kept` are the events, such as metadata changes, that arrived while the shard was loading.
         if let Some((decision, kept)) = self.shared.with_ctx(|ctx| state.shard.lead(ctx, core)) {
             state.recount(self.shared.clock.ticks());
             self.carry_out(state, decision, None);
@@ -208,8 +223,9 @@ impl<C: HostedCoordinator> Driver<C> {
         }
         let token = state.new_token();
         let response = self.decide(&mut state, token, command)?;
-        // A deposed coordinator must not send a fatal error based on stale state. Only immediate responses
-        // need this check, because deferred ones wait for replication, which a deposed leader cannot achieve.
+        // A coordinator that may have been deposed must not send an error that clients treat as fatal,
+        // because its state may be stale. Only immediate responses need this check, because deferred ones
+        // wait for replication, which a deposed leader cannot achieve.
         if response.as_ref().is_some_and(C::is_fatal_error) && self.shared.log.may_be_deposed() {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
@@ -331,14 +347,15 @@ impl<C: HostedCoordinator> Driver<C> {
         let mut slice = TimeSlice::begin();
         while let Some((position, durable)) = self.next_append() {
             if durable.await.is_err() {
-                // Fail all waiting requests now. If leadership was lost, the next metadata image closes the
-                // shard. Otherwise the log may recover.
+                // Replication has failed. Passing the largest time makes all waiting requests time out now.
+                // If leadership was lost, the next metadata image closes the shard. Otherwise the records are
+                // still in the log and may yet be replicated, so wait for that before committing them.
                 self.lock().send_responses(Millis(i64::MAX), None);
                 self.wait_until_replicated().await;
             }
             self.commit(position);
-            // A long request takes the lock over and over. Each wait for it is short, but the waits add up,
-            // so yield to other tasks from time to time.
+            // A request with many entries takes the shard's lock over and over. This task blocks only briefly
+            // on that lock each time, but the waits add up, so yield to other tasks from time to time.
             slice.yield_if_over().await;
         }
     }

@@ -5,8 +5,8 @@ use ottla_types::ErrorCode;
 
 use crate::ShareKey;
 
-/// True if the error is transient, so that a retry may succeed soon. `image` is the metadata of the
-/// requesting broker.
+/// True if the share coordinator's client should resend the request after a short backoff. `image` is the
+/// metadata of the requesting broker.
 pub fn should_retry(code: ErrorCode, key: &ShareKey, image: &Image) -> bool {
     match code {
         ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -20,7 +20,8 @@ pub fn should_retry(code: ErrorCode, key: &ShareKey, image: &Image) -> bool {
     }
 }
 
-/// True for transient errors after which the stored state is still valid.
+/// True for transient errors of a read or write, after which the partition's leader may try again later,
+/// because they do not mean that it is fenced or that the state is gone.
 pub fn is_retriable(code: ErrorCode) -> bool {
     matches!(
         code,

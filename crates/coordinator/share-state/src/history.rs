@@ -1,9 +1,19 @@
-//! Detects share state that refers to records which the partition has lost (ADR 0070).
+//! Detects that the state of a share partition refers to records which the partition has lost (ADR 0070).
 //!
 //! If all replicas lose the end of a log, new records reuse offsets that a share group may already have
-//! finished, and the group would skip them. Only the leader epochs distinguish the new records from the lost
-//! ones. The stored state therefore includes the log's most recent leader epochs, which are compared with
-//! those of a later leader to find the offset at which the two logs diverge.
+//! acknowledged, and the group would skip them. Only the leader epochs distinguish the new records from the
+//! lost ones, so the partition's leader sends a [`LeaderEpochHistory`] to the share coordinator:
+//!
+//! - A *write* (WriteShareGroupState) carries the log's last few epochs, which are stored with the state.
+//! - A *read* (ReadShareGroupState), with which a new leader loads the state, carries many epochs, so that
+//!   they reach back to the last write.
+//! - An *offset reset* comes from the group coordinator, which does not know the log, so only the partition's
+//!   current leader epoch is stored.
+//!
+//! The share coordinator compares the stored history with that of a later leader, and discards the state from
+//! the offset at which the two logs diverge. For example, if the stored history has epoch 5 from offset 0,
+//! the state reaches offset 100, and the new leader's epoch 6 starts at offset 80, then the offsets 80 to 99
+//! belong to new records and must be delivered.
 
 use std::collections::BTreeMap;
 
@@ -67,10 +77,12 @@ impl LeaderEpochHistory {
         if bytes.is_empty() { BTreeMap::new() } else { BTreeMap::from([(HISTORY_TAG, bytes.into())]) }
     }
 
-    /// Returns the history that a state has after a write with the history `written`. Writes may arrive out
-    /// of order, so an older history does not replace a newer one. The exception is the history of an offset
-    /// reset, which is always replaced, because the delivery outcomes that a deposed leader writes refer to
-    /// its own log.
+    /// Returns the history to store after a write with the history `written`, where `self` is the stored one.
+    /// Writes may arrive out of order, so an older history does not replace a newer one.
+    ///
+    /// The history of an offset reset is always replaced, even by an older one from a deposed leader. The
+    /// delivery outcomes in that write refer to the deposed leader's log, so later comparisons need the
+    /// epochs of that log.
     pub(crate) fn after(&self, written: Self) -> Self {
         let is_reset = matches!(self.0[..], [(_, Offset::MAX)]);
         if written.is_older_than(self) && !is_reset { self.clone() } else { written.recent() }
@@ -92,8 +104,9 @@ impl LeaderEpochHistory {
         self.first_unknown_to(later).into_iter().chain(later.first_unknown_to(self)).min()
     }
 
-    /// Returns the start offset of the trailing epochs that are missing from `other`, even though `other`
-    /// reaches back far enough to include them.
+    /// Returns the offset at which this log continues with epochs that `other` does not have, or `None` if
+    /// `other` has the last epoch of this log. Epochs before the oldest one in `other` do not count, because
+    /// `other` may merely have been too short to include them.
     fn first_unknown_to(&self, other: &Self) -> Option<Offset> {
         let (oldest, _) = other.0.first()?;
         let is_unknown = |epoch| epoch > *oldest && other.0.iter().all(|(known, _)| *known != epoch);

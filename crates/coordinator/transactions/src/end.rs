@@ -1,5 +1,20 @@
 //! Handles EndTxn: decides whether a request commits or aborts the transaction, retries an earlier request,
 //! or is refused.
+//!
+//! The difficulty is to recognize the retry of a request whose response was lost, and it depends on the
+//! client's `transaction.version`:
+//!
+//! - From version 2 on (KIP-890), ending a transaction bumps the producer epoch, so a retry carries the
+//!   previous epoch. If the epochs were exhausted, it carries the previous producer id with the last epoch.
+//! - With earlier versions the epoch stays the same, so a request for a completed transaction counts as a
+//!   retry.
+//!
+//! The state of the transaction then determines the result:
+//!
+//! - `Ongoing`: the transaction becomes `PrepareCommit` or `PrepareAbort`, after which its markers are sent.
+//! - Prepared: the client gets `CONCURRENT_TRANSACTIONS` until all markers are written.
+//! - Complete or `Empty`: a retry with the stored outcome succeeds, and so does a new abort from a version 2
+//!   client. All other requests are refused.
 
 use ottla_types::ErrorCode;
 
@@ -12,9 +27,10 @@ impl Transaction {
     /// Returns the state to write, which is usually the prepared transaction, or `None` if the epoch shows
     /// that the request is a retry and the transaction is already complete.
     ///
-    /// Before `transaction.version` 2, a retry cannot be told apart from the end of a later transaction,
-    /// which a deposed coordinator would not know about. The completed state is therefore written again,
-    /// because only the current coordinator can get that record committed.
+    /// Before `transaction.version` 2, what looks like a retry may be the end of a later transaction, which
+    /// the producer began at a new coordinator after this one was deposed. Reporting success would then be
+    /// wrong. The completed state is therefore written again, so that the response waits for a record that
+    /// only the current coordinator can get replicated.
     pub(crate) fn end(
         &self,
         producer: &Producer,
@@ -45,19 +61,20 @@ impl Transaction {
             }
             State::CompleteCommit if is_retry && commit => Ok(confirmation()),
             State::CompleteAbort if is_retry && !commit => Ok(confirmation()),
-            // The transaction has timed out. Kafka Streams recovers from `PRODUCER_FENCED`, but not from the
+            // The client commits with the previous epoch, but the coordinator has aborted the transaction,
+            // for example after a timeout. Kafka Streams recovers from `PRODUCER_FENCED`, but not from the
             // error that Kafka returns here.
             State::CompleteAbort if has_epochs && is_retry => Err(ErrorCode::PRODUCER_FENCED),
             _ => Err(ErrorCode::INVALID_TXN_STATE),
         }
     }
 
-    /// Checks the producer of an EndTxn request, and returns true if the request is a retry. Ending a
-    /// transaction bumps the epoch, so a retry carries the previous epoch.
+    /// Checks the producer of an EndTxn request from a version 2 client, and returns true if the request is a
+    /// retry, that is, if it carries the epoch from before the last transaction ended.
     ///
-    /// The transaction of an older client ends without an epoch bump. In that case, a request with the
-    /// previous epoch comes from a fenced producer and is refused, whereas Kafka 4.4 would hand it the epoch
-    /// of its successor.
+    /// That only holds if the last transaction also used version 2. Otherwise it ended without an epoch bump,
+    /// so the previous epoch belongs to a fenced producer, and the request is refused. Kafka 4.4 would
+    /// instead respond with the epoch of the producer that has replaced it.
     fn check_end(&self, producer: &Producer) -> Result<bool, ErrorCode> {
         let is_same = producer.producer_epoch == self.producer_epoch;
         let has_next_epoch = producer.producer_epoch.checked_add(1) == Some(self.producer_epoch);

@@ -1,5 +1,21 @@
-//! The command handlers. Each one looks up the transactional id, computes the next state of its transaction,
-//! and returns the record of that state.
+//! The transaction coordinator's handlers for requests, marker reports and timers.
+//!
+//! A handler looks up the transactional id, computes the next state of its transaction, and returns a
+//! *decision*: the record of that state, and the responses. The state in memory changes only once the log has
+//! accepted the record. A transaction passes through these handlers:
+//!
+//! 1. `add_partitions` makes it `Ongoing`.
+//! 2. `end` makes it `PrepareCommit` or `PrepareAbort`, which starts the sending of its markers.
+//! 3. `on_markers_written` completes it after the last marker. A request to add partitions to the next
+//!    transaction may wait for this, instead of failing with `CONCURRENT_TRANSACTIONS`.
+//!
+//! Each id has one timer, for the earliest of the transaction's timeout, the id's expiry, and the deadline of
+//! a waiting request. The timer is never postponed, so `on_due` first checks whether anything is due.
+//!
+//! The context has three clocks: `now` is monotonic, `wall` provides the timestamps in records, and
+//! `earliest` is the earliest wall clock time that could be correct. It lags behind `wall` while the nodes'
+//! clocks are unconfirmed or disagree. An id expires only when both agree that it is due, so that a clock
+//! that is ahead cannot delete it early.
 
 use std::sync::Arc;
 
@@ -15,8 +31,8 @@ use crate::{
 /// A decision of the transaction coordinator.
 type Decided = DecisionOf<Transactions>;
 
-/// Maximum time in milliseconds until the next check of an id that has expired according to the wall clock,
-/// while that clock is not yet trusted.
+/// Maximum time in milliseconds until the next check of an id that has expired according to `ctx.wall`, but
+/// not yet according to `ctx.earliest`.
 const UNTRUSTED_CLOCK_RECHECK_MS: i64 = 60_000;
 
 impl Transactions {
@@ -254,7 +270,8 @@ impl Transactions {
         {
             let left = due_ms.saturating_sub(ctx.earliest.0.max(transaction.started_ms));
             let due = ctx.now.plus(left.max(0));
-            // Round up to a multiple of the abort interval.
+            // Round up to a multiple of the abort interval, as if transactions were checked periodically like
+            // in Kafka. Applications that overrun their timeout during a failover rely on this grace period.
             let until_check = (-due.0).rem_euclid(self.config.abort_interval_ms.into());
             self.timeouts.insert(id.clone(), due.plus(until_check));
         }

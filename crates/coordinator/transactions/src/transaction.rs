@@ -1,4 +1,20 @@
-//! The state of one transactional id (its producer and its latest transaction), and the state transitions.
+//! The state that the transaction coordinator keeps for one transactional id: its producer and its latest
+//! transaction.
+//!
+//! Each transition returns a new value, which the coordinator writes to `__transaction_state`. *Idle* stands
+//! for `Empty`, `CompleteCommit` or `CompleteAbort`:
+//!
+//! | Method | Cause | From | To |
+//! |---|---|---|---|
+//! | `renew` | InitProducerId | idle | `Empty`, with a new epoch |
+//! | `add` | AddPartitionsToTxn | idle, `Ongoing` | `Ongoing` |
+//! | `prepare` | EndTxn | `Ongoing` (idle for an abort) | `PrepareCommit`, `PrepareAbort` |
+//! | `fence` | timeout, InitProducerId | `Ongoing` | `PrepareAbort`, with a new epoch |
+//! | `complete` | all markers are written | prepared | `CompleteCommit`, `CompleteAbort` |
+//!
+//! From `transaction.version` 2 on, `prepare` also bumps the epoch (KIP-890). When the epochs are
+//! *exhausted*, the markers still need the old producer id, so its replacement waits in `next_producer_id`
+//! until `complete`.
 
 use std::collections::BTreeSet;
 
@@ -162,9 +178,10 @@ impl Transaction {
     /// write, because the transaction already has the partitions and the epoch proves that the request is a
     /// retry.
     ///
-    /// Before `transaction.version` 2, the epoch proves nothing: a coordinator that has been replaced cannot
-    /// tell a retry from the start of a later transaction. The unchanged state is therefore written again, as
-    /// in [`end`](Self::end).
+    /// Before `transaction.version` 2, all transactions of a producer have the same epoch, so what looks like
+    /// a retry to a deposed coordinator may be the start of a later transaction. The unchanged state is
+    /// therefore written again, so that the response waits for a record that only the current coordinator can
+    /// get replicated.
     pub(crate) fn add(
         &self,
         producer: &Producer,

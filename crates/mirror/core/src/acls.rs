@@ -1,7 +1,7 @@
-//! Computes the changes that keep this cluster's ACLs in sync with the source's.
+//! Computes the changes that keep this cluster's ACLs equal to those of the source cluster of a mirror.
 //!
-//! The upper half of a copied ACL's id is the tag of its mirror, so that a mirror deletes only the ACLs that
-//! it has created.
+//! A mirror must delete only the ACLs that it has created itself. Each mirror therefore has a 64-bit `tag`,
+//! which forms the upper half of the id of every ACL that it copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,8 @@ use uuid::Uuid;
 const MAX_CHANGED: usize = 1000;
 
 /// Returns the changes that give this cluster the `wanted` ACLs. Apply them in order and stop at the first
-/// failure. No intermediate state then allows more than the old or the new ACLs do, even with
+/// failure. Additions come before removals, and DENY entries are added first and removed last, so that no
+/// intermediate state allows more than the old or the new ACLs do, even with
 /// `allow.everyone.if.no.acl.found`.
 pub fn changes(
     wanted: &BTreeSet<Acl>,

@@ -1,9 +1,21 @@
-//! Decides which batches from the source may be appended to a mirrored partition.
+//! Decides which batches from another cluster may be appended to a mirrored partition.
 //!
-//! The source is untrusted input, and its log may have been truncated or replaced since the last fetch. A
-//! [`Cursor`] is therefore only valid until the first error of any kind. Each new cursor compares the two
-//! logs again: first their leader epochs, and then the last batch that they have in common. The second step
-//! is needed for sources without topic ids or meaningful leader epochs.
+//! A mirror copies the batches of a *source* cluster with their original offsets and leader epochs, so the
+//! local log must stay a prefix of the source's. But the source is untrusted input, and its log may have been
+//! truncated or replaced since the last fetch. The local leader's fetcher therefore keeps a [`Cursor`] for
+//! each partition: a fetch position that is valid only until the first error of any kind. A cursor is used in
+//! these steps:
+//!
+//! 1. [`Cursor::align`] finds the *fork*, the offset up to which both logs have the same leader epochs.
+//! 2. The first fetch requests the last batch before the fork again, to compare it with the local one. This
+//!    detects a different log even at a source without topic ids or meaningful leader epochs.
+//! 3. [`Cursor::accept`] validates each response, and returns the batches to append.
+//! 4. After the append, [`Cursor::confirm`] updates the partition's [`Progress`], from which its lag is
+//!    reported.
+//!
+//! A check that fails returns a [`MirrorProblem`]. If continuing would lose records, the partition stays
+//! failed until the operator gives a [`Consent`] to truncate or skip them (`kafka-cluster-mirrors
+//! --recover`).
 
 use bytes::Bytes;
 use ottla_mirror_state::{Consent, MAX_SOURCE_EPOCH};
@@ -29,8 +41,8 @@ pub struct SourceLog {
     pub start: Offset,
     /// High watermark.
     pub end: Offset,
-    /// The end of the last epoch that both logs have, after the rounds of [`next_epoch_to_ask`]. It is
-    /// [`EpochEnd::UNKNOWN`] if the source does not report it.
+    /// The source's end of the last epoch that both logs have. Finding that epoch can take several requests,
+    /// see [`next_epoch_to_ask`]. It is [`EpochEnd::UNKNOWN`] if the source does not report it.
     pub epoch_end: EpochEnd,
 }
 
@@ -49,7 +61,8 @@ pub fn next_epoch_to_ask(
 /// The local metadata and settings that a cursor relies on. If they change, a new cursor is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CursorParams {
-    /// Epoch of this cluster's leader.
+    /// Epoch of this cluster's leader. It must stay above the epochs of the copied batches, so that records
+    /// written after a cutover (which makes the topic writable) can be told from mirrored ones.
     pub leader_epoch: LeaderEpoch,
     /// The leader epoch in which the topic became a mirror topic, if it was writable in this cluster before.
     pub start_epoch: Option<LeaderEpoch>,
@@ -57,7 +70,8 @@ pub struct CursorParams {
     pub tombstone_ms: Option<i64>,
     /// True if records that the source deletes are deleted here, too.
     pub follows_deletions: bool,
-    /// See [`MirroredTopic::complete_at`](ottla_mirror_state::stored::MirroredTopic::complete_at).
+    /// The last time, according to the metadata, at which the log had every tombstone of the source. See
+    /// [`MirroredTopic::complete_at`](ottla_mirror_state::stored::MirroredTopic::complete_at).
     pub complete_at: Option<Millis>,
     /// The operator's last consent to truncate or skip records (`--recover`).
     pub consent: Option<Consent>,
@@ -97,11 +111,13 @@ pub struct Cursor {
     source_end: Offset,
     /// The last common batch, until it has been fetched again from the source and compared.
     to_compare: Option<BatchHeader>,
-    /// The divergence to report if that batch turns out to be equal in both logs.
+    /// Set if the local log continues beyond the fork. It is reported only if `to_compare` turns out to
+    /// match, because a mismatch is the more serious problem: the source then has a different log altogether.
     divergence: Option<MirrorProblem>,
     /// True if the log has nothing to keep, so that it may be reset to start at any offset.
     may_reset: bool,
-    /// True if the empty log still lists a leader epoch of this cluster, which only such a reset removes.
+    /// True if the log is empty, but its leader epochs end with one that the source does not confirm. The log
+    /// must then be reset even if its offset is right, because only a reset removes that epoch.
     has_own_epoch: bool,
 }
 
@@ -186,8 +202,9 @@ impl Cursor {
         if self.may_reset {
             progress.found_empty_at = Some(now);
         }
-        // The source keeps a tombstone for `tombstone_ms` after it has removed the key's earlier records, so
-        // a mirror that was behind for longer may have missed one.
+        // The source keeps a tombstone for only `tombstone_ms` after it has removed the key's earlier
+        // records, so a mirror that was behind for longer may have missed one. `since` is the last time at
+        // which none was missing, because the log was caught up or empty.
         let since = progress
             .complete_at()
             .map(|(_, time)| time)
@@ -215,8 +232,8 @@ impl Cursor {
 
     /// Updates `progress` once all accepted batches are in the log and the source has nothing else to report.
     pub fn confirm(&self, progress: &mut Progress, now: Millis) {
-        // Do not clear a failure too early, because the batch that caused it may arrive only with the next
-        // response.
+        // A new cursor that has appended nothing yet does not clear an earlier failure, because the batch
+        // that caused it may arrive only with the next response.
         let may_fail_again = progress.problem.as_ref().is_some_and(MirrorProblem::is_failure)
             && self.log_end == self.first_end
             && self.log_end < self.source_end;
@@ -274,7 +291,8 @@ impl Cursor {
     fn compare(&mut self, ours: &BatchHeader, theirs: &BatchHeader) -> Result<bool, MirrorProblem> {
         let is_compacted = self.params.tombstone_ms.is_some();
         let position = |it: &BatchHeader| (it.last_offset(), it.partition_leader_epoch);
-        // Compaction removes records or sets a delete horizon. A backup also removes the producer id.
+        // The CRCs of a compacted topic may differ for a harmless reason: compaction removes records or sets
+        // a delete horizon, and a backup also removes the producer id. Each of these changes the `shape`.
         let shape = |it: &BatchHeader| (it.records_count, it.delete_horizon(), it.has_producer_id());
         let is_rewritten = is_compacted && shape(ours) != shape(theirs);
         let is_same = position(ours) == position(theirs) && (ours.crc == theirs.crc || is_rewritten);
@@ -327,7 +345,8 @@ fn find_fork(local: &MirroredLog, source: &SourceLog) -> Result<Offset, MirrorPr
     }
 }
 
-/// Checks that following the source's deletions cannot remove records that only this cluster ever had.
+/// Checks that following the source's deletions cannot remove records that only this cluster ever had, as is
+/// possible if the topic was writable here before it was mirrored.
 ///
 /// A log forgets the epochs of its deleted records, so if `fork` is not after the source's log start offset,
 /// the logs may have diverged anywhere before it.
@@ -351,7 +370,9 @@ fn check_comparable(
     Ok(())
 }
 
-/// True if the local log may be replaced by an empty one that begins at the source's log start offset.
+/// True if the local log may be replaced by an empty one that begins at the source's log start offset: it is
+/// blank, or the source has deleted records that were not copied yet, the operator has consented to skip
+/// them, and local retention follows the source's. Such a gap without consent is an error.
 fn may_reset_log(
     params: &CursorParams,
     local: &MirroredLog,

@@ -1,9 +1,21 @@
 //! Decides from the brokers' responses how the cutover of each topic continues.
 //!
-//! A cutover makes a mirror topic writable. A planned one begins with a [drain](crate::drain), which waits
-//! until everything is copied and stores the end offsets. Then each leader writes *cutover markers*, which
-//! abort the open mirrored transactions and reset old producer ids. The `topics` arguments must have been
-//! read from the metadata before the queries were sent.
+//! A mirror topic is a read-only copy of a topic in another cluster, and its *cutover* makes it writable. An
+//! emergency cutover begins at once. A planned one begins after a [drain](crate::drain), which waits until
+//! everything is copied and stores the partitions' end offsets. In both cases, the topic enters the state
+//! `Stopping`, and one broker repeats these steps until the topic has left that state:
+//!
+//! 1. It sends `Describe` to all brokers. [`DrainCheck`] finds the topics whose logs have lost records since
+//!    the drain. The controller cancels their cutovers (`Cancel`), so that they are mirrored again.
+//! 2. For the other topics, it sends `WriteCutoverMarkers`. Each leader writes abort markers, which end the
+//!    transactions that the source left open and reset producer ids that both clusters may have issued.
+//!    [`SealedTopics`] collects the topics in which all leaders have replicated and fsynced them.
+//! 3. It sends `LowerOffsets`, so that no group's committed offset lies beyond the mirrored records.
+//! 4. The controller makes the topics writable (`Finish`).
+//!
+//! A topic's *first local leader epoch* (`own_epoch`) is the epoch from which on batches are written by this
+//! cluster instead of being copied. Each cutover gets a higher one, so it also identifies the cutover. The
+//! `topics` arguments must have been read from the metadata before the queries were sent.
 
 use std::collections::BTreeSet;
 
@@ -77,7 +89,8 @@ impl SealedTopics {
         if !responses.covers_all_groups() {
             return Err("a group coordinator of this cluster is not ready".to_owned());
         }
-        // A broker that has not seen the cutover yet may still copy offsets.
+        // A broker that has not seen the topic's cutover yet may still copy committed offsets from the
+        // source, which would undo the lowering.
         self.ready
             .retain(|(name, _)| responses.topics.get(name).is_some_and(|it| !it.state().precedes_cutover()));
         Ok(())
@@ -94,6 +107,7 @@ fn current_leaders<'a>(
     mirrored.own_epoch.filter(|epoch| are_current(leaders, *epoch)).map(|epoch| (leaders, epoch))
 }
 
+/// True if all leaders have reported on the cutover with this first local leader epoch, or on a later one.
 fn are_current(leaders: &TopicStatus, own_epoch: LeaderEpoch) -> bool {
     // A leader with a lower epoch is reporting an earlier cutover that was canceled, and may resume
     // mirroring.

@@ -1,8 +1,15 @@
 //! Decides when a planned cutover can proceed without losing or repeating records.
 //!
-//! The mirror cannot block writes at the source. Instead, the brokers are polled in rounds, and the cutover
-//! waits until everything is copied and the source has reported the same offsets in two rounds that are some
-//! time apart.
+//! A mirror copies topics and committed offsets from a *source* cluster, and a *cutover* stops the copying
+//! and makes the topics writable here. Whatever the source receives after that is left behind, and the mirror
+//! cannot block writes there. `kafka-cluster-mirrors --stop --drain` therefore first waits until the source
+//! is idle and everything is copied, which is called the *drain*.
+//!
+//! The command polls this cluster's brokers in *rounds* ([`DrainRound`]). In each round, the brokers copy the
+//! source's topics, then copy its committed offsets, and then compare their logs with its end offsets.
+//! [`Drain::evaluate`] allows the cutover once a round finds nothing missing, and the end offsets and
+//! committed offsets are the same as in an earlier round that ended at least [`QUIET_MS`] before this one
+//! began.
 
 use std::collections::BTreeSet;
 
@@ -52,8 +59,8 @@ pub struct DrainRound {
 impl DrainRound {
     /// Checks that this round found all topics, records and offsets copied. The error is the first obstacle.
     fn check(&self) -> Result<(), String> {
-        // Report failed partitions first, because their messages include a remedy, and the notes may only be
-        // their consequences.
+        // Report failed partitions first, because their messages include a remedy, whereas the errors in
+        // `notes` may only be their consequences.
         for (topic, _, index, partition) in self.logs.partitions() {
             if let Some(failure) = partition.and_then(|it| it.problem.as_ref()).filter(|it| it.is_failure()) {
                 return Err(format!("{topic}-{index}: {failure}"));
@@ -63,7 +70,8 @@ impl DrainRound {
         if let Some(note) = notes.find(|note| note.is_error) {
             return Err(note.text.clone());
         }
-        // The broker that has added a topic or a partition may still be the only one that knows about it.
+        // Check the partitions of both responses, because the broker that has just added a topic or a
+        // partition may still be the only one that knows about it.
         for (topic, state, index, _) in self.topics.partitions().chain(self.logs.partitions()) {
             let checked = match state {
                 MirrorState::Starting => Err("the topic is not mirrored yet. See --describe".to_owned()),
@@ -103,7 +111,8 @@ fn check_partition(partition: Option<&PartitionStatus>) -> Result<(), String> {
 /// Tracks across the rounds of one planned cutover for how long the source has been unchanged.
 #[derive(Debug, Default)]
 pub struct Drain {
-    /// The offsets of the last round, and the time at which the first round with these offsets ended.
+    /// The end offsets and the groups of the last round, and the time at which the first round with these
+    /// values ended. `None` if the last round found something missing.
     quiet: Option<(Vec<Offset>, Vec<GroupStatus>, Millis)>,
 }
 

@@ -1,6 +1,18 @@
-//! Reasons why a partition is not being mirrored.
+//! Reasons why a partition is not being mirrored, that is, copied from its source cluster with its original
+//! offsets.
 //!
-//! Problems are never persisted. Each leader detects them anew, so a problem ends as soon as its cause does.
+//! The partition's local leader detects a problem and reports it in its status, which `kafka-cluster-mirrors`
+//! displays. Problems are never persisted. Each leader detects them anew, so a problem ends as soon as its
+//! cause does.
+//!
+//! Some problems are transient, while the others are *failures*, which need an operator. Some failures can be
+//! overcome at the cost of records: `--recover --truncate` removes local records that the source lacks, and
+//! `--recover --skip` continues after offsets that the source has removed. The command stores a [`Consent`]
+//! in the metadata, which names the offsets that the operator was shown, so that it does not cover a later
+//! loss. The leader then acts on that consent.
+//!
+//! In the variants, `fork` is the offset from which the two logs may differ, `end` is the local log end
+//! offset, and `start` is the source's log start offset.
 
 use std::ops::Range;
 
@@ -133,7 +145,8 @@ impl MirrorProblem {
     /// Returns the consent that `--recover --skip` stores, if it would let the partition continue.
     pub fn consent_to_skip(&self) -> Option<Consent> {
         match *self {
-            // The source has different records at our last offsets, and only a truncation removes ours.
+            // The source still has records at our last offsets, and they may differ from ours. Skipping would
+            // keep ours, so only a truncation helps.
             Self::Uncompared { start, end, .. } if start < end => None,
             Self::Expired { start: to, .. }
             | Self::Uncompared { start: to, .. }

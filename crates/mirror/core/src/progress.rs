@@ -1,4 +1,11 @@
-//! Tracks on the leader how far a mirrored partition is behind its source. All times are wall-clock times.
+//! Tracks on the leader how far a mirrored partition is behind the same partition in its source cluster. The
+//! mirror's fetcher updates it, and status reports and metrics read it. All times are wall-clock times.
+//!
+//! The lag in offsets is the distance to the source's high watermark. The lag in time is harder to measure,
+//! because under constant load the log may never be level with the source. The leader therefore remembers one
+//! high watermark of the source as its *goal*, together with the time at which it saw it. When the local log
+//! reaches the goal, it has everything that the source had at that time, and a newer high watermark becomes
+//! the next goal. The lag in time counts from the last goal that was reached.
 
 use ottla_types::{Millis, Offset};
 
@@ -12,12 +19,13 @@ const FRESH_MS: i64 = 15_000;
 pub struct Progress {
     /// `None` while batches are copied.
     pub problem: Option<MirrorProblem>,
-    /// See [`PartitionStatus::fork`].
+    /// The offset from which the local log may differ from the source's. See [`PartitionStatus::fork`].
     fork: Option<Offset>,
     /// The source's high watermark, and the time at which it was seen.
     source_end: Option<(Offset, Millis)>,
-    /// True if the partition has been waiting since `source_end` was seen. A cutover hides the problem, but
-    /// the lag must stay unknown.
+    /// True if a [`MirrorProblem::Waiting`] has occurred since `source_end` was seen, so that the source may
+    /// have grown unnoticed. This is separate from `problem`, because reports omit the problem once a cutover
+    /// has stopped the mirroring, but the lag must stay unknown.
     is_outdated: bool,
     /// An earlier value of `source_end` that the local log has not reached yet.
     goal: Option<(Offset, Millis)>,

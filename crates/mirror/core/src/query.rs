@@ -1,4 +1,8 @@
-//! The body of an OttlaMirror request. It does not implement `Debug`, because settings contain secrets.
+//! The JSON body of OttlaMirror, the private request with which `kafka-cluster-mirrors` and other brokers ask
+//! a broker about a mirror, or make it perform one step of a cutover.
+//!
+//! A mirror copies topics from a source cluster, and a cutover makes these topics writable here. The types do
+//! not implement `Debug`, because a mirror's settings contain secrets.
 
 use std::collections::BTreeSet;
 
@@ -27,9 +31,10 @@ pub enum Action {
     /// Copies the offsets of this broker's groups now.
     CopyOffsets,
     /// Requests the source's end offsets, and waits until the partitions that have reached them are
-    /// replicated and synced.
+    /// replicated and fsynced.
     CompareEndOffsets,
-    /// Writes the cutover markers of these stopping topics, and waits until they are replicated and synced.
+    /// Writes the markers that abort the open mirrored transactions of these topics, whose cutover has begun,
+    /// and waits until they are replicated and fsynced.
     WriteCutoverMarkers(BTreeSet<String>),
     /// Lowers the committed offsets of this broker's groups to at most these partition end offsets.
     LowerOffsets(Vec<(String, i32, Offset)>),

@@ -1,5 +1,13 @@
-//! The state of a mirror. Each broker reports the partitions that it leads, and the groups that it
-//! coordinates.
+//! The report with which a broker responds to a query about a mirror (the private API OttlaMirror).
+//!
+//! A mirror copies topics, committed offsets and ACLs from a *source* cluster, until a *cutover* makes the
+//! topics writable here. No broker knows the whole state of a mirror, because each one copies only the
+//! partitions that it leads and the groups that it coordinates. Whoever needs that state, such as
+//! `kafka-cluster-mirrors` or the broker that runs a cutover, therefore queries all brokers and combines
+//! their reports with [`Status::merge`].
+//!
+//! A query also names an *action* that the broker performs before it responds, such as copying offsets.
+//! [`Status::group_partitions`] and [`PartitionStatus::is_complete`] tell where that action has succeeded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,8 +65,8 @@ impl TopicStatus {
         self.partitions.iter().map(|partition| partition.as_ref().map_or(0, |it| it.offset)).collect()
     }
 
-    /// Returns [`MirrorTopicSpec::complete_at`](ottla_mirror_state::MirrorTopicSpec::complete_at), if all
-    /// leaders want it stored.
+    /// Returns the [`PartitionStatus::complete_at`] of each partition, if all leaders want theirs stored in
+    /// the metadata.
     pub fn complete_at(&self) -> Option<Vec<(Offset, i64)>> {
         self.partitions.iter().map(|partition| partition.as_ref()?.complete_at).collect()
     }
@@ -89,16 +97,20 @@ pub struct PartitionStatus {
     pub lag_ms: Option<i64>,
     /// The reason why the partition is not being mirrored, if it should be.
     pub problem: Option<MirrorProblem>,
-    /// The last [`MirrorProblem::fork`], unless the logs have been found equal since. It is kept during an
-    /// outage of the source.
+    /// The offset from which the log may differ from the source's, according to the last problem that had one
+    /// ([`MirrorProblem::fork`]). It is kept during an outage of the source, until the logs are found equal.
     pub fork: Option<Offset>,
     /// True if a transaction has no marker yet.
     pub has_open_transactions: bool,
-    /// True if the query's action has found nothing missing, and the log is replicated and synced.
+    /// True if the query's action has found nothing missing, and the log is replicated and fsynced.
     pub is_complete: bool,
-    /// See [`MirroredLog::is_sealed`](ottla_replica_core::MirroredLog::is_sealed).
+    /// True if a formerly writable topic is about to be mirrored, and this partition has committed the
+    /// markers of all its local transactions. See
+    /// [`MirroredLog::is_sealed`](ottla_replica_core::MirroredLog::is_sealed).
     pub is_sealed: bool,
-    /// [`Progress::complete_at`](crate::Progress::complete_at) in milliseconds, if it should be stored.
+    /// An offset that the log has reached, and the time in milliseconds at which it was the source's end
+    /// offset. It is set if a compacted topic should store it in the metadata, from which a later leader
+    /// learns whether it may have missed a tombstone.
     pub complete_at: Option<(Offset, i64)>,
     /// First offset and producer id of each transaction that this leader has aborted for the cutover.
     pub aborted: Vec<(Offset, ProducerId)>,

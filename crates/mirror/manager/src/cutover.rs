@@ -1,13 +1,22 @@
-//! Performs a cutover, which makes mirror topics writable. Each step can be repeated, even by another leader
-//! or by another coordinating broker (the active one with the lowest id).
+//! Performs a cutover, which ends the mirroring of topics from a source cluster and makes them writable.
 //!
-//! 1. The leaders write their cutover markers, which abort the open mirrored transactions and reset old
-//!    producer ids, and wait until their logs are replicated and synced.
-//! 2. The group coordinators lower the committed offsets that are beyond the mirrored records.
-//! 3. The controller makes the topic writable.
+//! `kafka-cluster-mirrors --stop` only puts the topics into the state `Stopping`. The *coordinating broker*
+//! (the active one with the lowest id) then runs the steps below, and sends them as queries to the other
+//! brokers. Each step can be repeated, even by another leader or by another coordinating broker.
 //!
-//! A planned cutover is canceled before the first step if a log has become shorter since the
-//! [drain](ottla_mirror_core::drain), which confirmed that everything was copied.
+//! 1. The leaders report their end offsets. A *planned* cutover is preceded by a
+//!    [drain](ottla_mirror_core::drain), which confirmed that everything was copied and stored the end
+//!    offsets. If a log has become shorter since, the cutover is canceled, so that the records are copied
+//!    again.
+//! 2. The leaders write their *cutover markers*: abort markers that end the transactions which the source
+//!    left open, and reset the producer ids that both clusters may have issued. They then wait until their
+//!    logs are replicated and fsynced.
+//! 3. The group coordinators lower the committed offsets that are beyond the mirrored records, because these
+//!    groups would otherwise skip the first new records.
+//! 4. The controller makes the topics writable.
+//!
+//! The leaders' part of the drain, `compare_end_offsets`, is here too. All code belongs to [`MirrorLink`],
+//! the state of one mirror on this broker.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,7 +49,7 @@ use crate::{
 const RETRY: Backoff = Backoff::from_millis(20, 1_000);
 /// Maximum number of topics in one round of the steps. Longer lists are split.
 const MAX_TOPICS: usize = 1_000;
-/// Timeout for syncs and for replication to the followers. A slower partition is reported as incomplete.
+/// Timeout for fsyncs and for replication to the followers. A slower partition is reported as incomplete.
 pub(crate) const DURABILITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl MirrorLink {
@@ -120,6 +129,7 @@ impl MirrorLink {
         topics.retain(|topic| topic.state == MirrorState::Stopping && names.contains(&*topic.topic.name));
         let write_markers = |topic: &MirroredTopic, led: Arc<LedPartition>| {
             let name = led.replica.name();
+            // Write nothing to a log that lacks drained records, because its transactions may only look open.
             let view =
                 Some(led.replica.view()).filter(|it| !topic.lacks_drained(name.partition, it.log_end))?;
             let mut aborted = |first, producer| {
@@ -141,7 +151,10 @@ impl MirrorLink {
         self.await_durable(pending_acks).await
     }
 
-    /// Compares the partitions that this broker leads with the source's current end offsets.
+    /// Compares the partitions that this broker leads with the source's current end offsets. A partition is
+    /// reported as complete if it has reached its end offset, and is replicated and fsynced. The report has
+    /// an error if the source's brokers disagree about their leaders, because the end offsets may then be
+    /// stale.
     pub(crate) async fn compare_end_offsets(&self) -> Result<Status, String> {
         let source_metadata = self.refresh().await?;
         let ends = self.source_ends(&source_metadata, |_| true).await;
@@ -157,8 +170,8 @@ impl MirrorLink {
         Ok(report)
     }
 
-    /// Waits for the pending acknowledgements, and returns a report in which a partition is complete if both
-    /// of its acknowledgements have succeeded.
+    /// Waits for two acknowledgements per partition, one for replication and one for the leader's fsync.
+    /// Returns a report in which a partition is complete if both have succeeded.
     async fn await_durable(&self, pending_acks: Vec<(TopicPartition, [PendingAck; 2])>) -> Status {
         let (partitions, pending_acks): (Vec<_>, Vec<_>) = pending_acks.into_iter().unzip();
         let codes = PendingAck::wait_all(pending_acks.as_flattened(), DURABILITY_TIMEOUT).await;
@@ -191,8 +204,9 @@ impl MirrorLink {
             };
             for led in self.led_in(topic) {
                 let at = led.replica.name().clone();
-                // If the source has reached our own leader epoch, it is now mirroring this topic for a
-                // failback, so its end offset is ignored.
+                // After a cutover, the source may mirror this topic back from us (a failback). It then
+                // reaches the leader epoch of our own writes, and its new records are ours, so its end offset
+                // is ignored.
                 if let Some(&(leader, epoch)) = source_topic.leaders.get(&at.partition)
                     && topic.own_epoch.is_none_or(|own| epoch < own)
                 {

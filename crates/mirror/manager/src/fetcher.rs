@@ -1,10 +1,23 @@
-//! Fetches batches from one broker of the source, like a consumer with `read_uncommitted`, and appends them
-//! to the local leaders.
+//! Copies batches for a mirror: fetches them from one broker of the source cluster, like a consumer with
+//! `read_uncommitted`, and appends them to the partitions that this broker leads.
 //!
-//! The fetcher reuses the core of the follower fetcher, which manages the fetch session and divides the size
-//! of a response among the partitions. A partition is assigned to that core only while it has a [`Cursor`], a
-//! fetch position that validates the next batches. It gets one when its log has been compared with the
-//! source's (`align`).
+//! The module `routes` starts one [`Fetcher`] per connection to the source, and sends it its partitions as
+//! [`Jobs`]. Because the source's log may have been truncated or replaced after any error, a partition is
+//! fetched only while it has a [`Cursor`]: a fetch position that results from comparing both logs, and that
+//! validates the next batches. A partition without one is *unaligned*. Each iteration of [`Fetcher::run`]
+//! does this:
+//!
+//! 1. It applies new jobs. New or changed partitions are unaligned.
+//! 2. It asks the controller for higher leader epochs where they are needed. Copied batches keep the source's
+//!    epochs, and the local leader's epoch must stay above them.
+//! 3. It compares the logs of the unaligned partitions whose backoff has expired, and creates their cursors
+//!    (module `align`).
+//! 4. It sends one Fetch request and appends the batches. Any error drops the partition's cursor, so that the
+//!    partition is unaligned again.
+//!
+//! [`FetcherCore`], which followers use too, manages the fetch session and divides the size of a response
+//! among the partitions. It knows only the partitions with a cursor. The [`MirrorLink`] is the state that all
+//! tasks of the mirror share on this broker.
 
 mod align;
 mod message;
@@ -65,8 +78,8 @@ pub(crate) struct PartitionToMirror {
 
 impl PartialEq for PartitionToMirror {
     fn eq(&self, other: &Self) -> bool {
-        // `complete_at` is ignored, because this leader has itself reported the later time, which needs no
-        // new cursor.
+        // `complete_at` (the stored time at which the log was last caught up) is ignored. It advances when
+        // this leader reports a later time, which is no reason to compare the logs again.
         let params = |job: &Self| CursorParams { complete_at: None, ..job.params };
         let identity = |job: &Self| (Arc::as_ptr(&job.led), params(job), job.source_id, job.source_epoch);
         identity(self) == identity(other)
@@ -77,9 +90,10 @@ impl PartialEq for PartitionToMirror {
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Jobs {
     pub(crate) partitions: Vec<PartitionToMirror>,
-    /// Number of the link's fetchers, which share its memory.
+    /// Number of the mirror's fetchers on this broker, which share the memory for responses.
     pub(crate) fetchers: usize,
-    /// Number of those with the same leader, which share `fetch.response.max.bytes`.
+    /// Number of those fetchers that connect to the same source broker, which share
+    /// `fetch.response.max.bytes`.
     pub(crate) fetchers_of_leader: usize,
 }
 
@@ -102,7 +116,8 @@ pub(crate) struct Fetcher {
     topic_ids: TopicIdMap,
     /// The partitions without a cursor, each with the time at which its logs are compared next.
     unaligned: HashMap<TopicPartitionId, Millis>,
-    /// The partitions that are not fetched until their followers have caught up.
+    /// The partitions that are not fetched until their local followers have caught up, because too many of
+    /// their bytes are uncommitted.
     awaiting_followers: HashSet<TopicPartitionId>,
     /// The partitions whose leader epoch must be raised above the given one.
     low_epochs: Vec<(String, i32, LeaderEpoch)>,
@@ -196,8 +211,8 @@ impl Fetcher {
             self.core.remove(key);
             self.unaligned.remove(key);
         }
-        // Start a new fetch session, so that the names of the removed partitions are not needed to forget
-        // them.
+        // Start a new fetch session. Removing partitions from the old session would require their topic names
+        // or ids, which `topic_ids` no longer has.
         self.core.on_interrupted(now);
         let settings = &self.source.settings;
         let memory = self.link.context.replicas.config().memory.of(MemoryPool::Followers);
@@ -230,7 +245,8 @@ impl Fetcher {
         };
         let throttle_ms = response.throttle_time_ms.clamp(0, MAX_THROTTLE_MS);
         let bytes = self.apply(response);
-        // A throttled response omits partitions even if they have new data, so it does not confirm them.
+        // `upkeep` assumes that an omitted partition has no new data, which is not true of a throttled
+        // response.
         if throttle_ms == 0 && self.next_upkeep <= now {
             self.next_upkeep = now.plus(UPKEEP_MS);
             self.upkeep();
@@ -318,8 +334,9 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Confirms the progress of the partitions that incremental fetch responses omit, and deletes the records
-    /// that the source has deleted.
+    /// Records that the partitions which incremental fetch responses omit are still up to date, so that their
+    /// lag stays known. Also deletes the records that the source has deleted, if retention follows the
+    /// source.
     fn upkeep(&self) {
         let wall = self.link.context.clock.wall();
         for (key, PartitionState { job, cursor, source_start, .. }) in &self.entries {

@@ -1,8 +1,19 @@
-//! Copies the committed offsets of the groups that this broker coordinates from the source.
+//! Copies committed offsets from a mirror's source cluster, so that consumer groups can continue here after
+//! the *cutover*, which ends the mirroring and makes the topics writable.
 //!
-//! Each offset is capped at the end of the mirrored records, because the group would otherwise skip the first
-//! records written after a cutover. This module also keeps copied offsets from expiring, and lowers them once
-//! more during the cutover.
+//! Each broker handles the groups that it coordinates. The code belongs to [`MirrorLink`], the state of one
+//! mirror on this broker, and has three entry points:
+//!
+//! - `copy_offsets` runs periodically, and on request before a planned cutover. It lists the source's groups,
+//!   fetches their offsets, asks all local leaders how far they have mirrored, and commits the offsets here.
+//!   Each offset is capped at the end of the mirrored records, because the group would otherwise skip the
+//!   first records written after a cutover. Offsets that clients have committed in this cluster are kept.
+//! - `renew_offsets` keeps copied offsets from expiring while they cannot be copied.
+//! - `lower_offsets` caps the stored offsets once more during the cutover, when the end of the mirrored
+//!   records is final.
+//!
+//! `copy_offsets` and `lower_offsets` return a *report* ([`Status`]), which marks the partitions of
+//! `__consumer_offsets` that are done, and has a [`Note`] for each error.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -64,7 +75,7 @@ impl MirrorLink {
     }
 
     /// Keeps copied offsets from expiring while they cannot be copied again. Otherwise, the groups would lose
-    /// their positions during a long outage of the source.
+    /// their committed offsets during a long outage of the source.
     pub(crate) async fn renew_offsets(self: Arc<Self>) {
         loop {
             let retention_ms = i64::from(self.context.replicas.config().offsets.retention_minutes) * 60_000;
@@ -86,7 +97,8 @@ impl MirrorLink {
     }
 
     /// Copies the offsets of this broker's groups, and returns the groups' states. `is_exact` is true for a
-    /// planned cutover.
+    /// planned cutover: the source's metadata is then refreshed first, offsets that are pending in a
+    /// transaction at the source make their group count as active, and the copied offsets are fsynced.
     pub(crate) async fn copy_offsets(&self, is_exact: bool) -> Status {
         let _guard = self.groups_lock.lock().await;
         let mut report = self.empty_report();
@@ -101,9 +113,9 @@ impl MirrorLink {
         report
     }
 
-    /// Syncs the partitions of `__consumer_offsets` that `report` marks as done, and unmarks those whose sync
-    /// fails. Nothing rewrites these offsets after a cutover, so they must survive a power failure on all
-    /// nodes.
+    /// Fsyncs the partitions of `__consumer_offsets` that `report` marks as done, and unmarks those whose
+    /// fsync fails. Nothing rewrites these offsets after a cutover, so they must survive a power failure on
+    /// all nodes.
     async fn sync_offsets(&self, report: &mut Status) {
         let done = report.group_partitions.iter_mut().filter(|(_, is_done)| **is_done);
         let syncs = done.map(|(index, is_done)| async move {
@@ -129,7 +141,8 @@ impl MirrorLink {
         report.group_partitions = self.group_partitions();
         if report.group_partitions.is_empty() && !groups.is_empty() {
             (self.context.create_offsets_topic)().await;
-            // An unprocessed partition blocks a planned cutover until a later run has copied the offsets.
+            // `__consumer_offsets` did not exist yet. Report one of its partitions as not done, so that a
+            // planned cutover waits until a later run has copied the offsets.
             report.group_partitions.insert(0, false);
         }
         groups.retain(|it| {
@@ -196,7 +209,8 @@ impl MirrorLink {
         all
     }
 
-    /// Submits the offsets to the coordinators, for all topics that are still being mirrored.
+    /// Submits the offsets to the coordinators, for all topics that are still being mirrored. `logs` has the
+    /// merged reports of all local leaders.
     fn submit(
         &self,
         groups: &[SourceGroupOffsets],
@@ -225,8 +239,9 @@ impl MirrorLink {
                         partitions,
                     }],
                 };
-                // A topic that the mirror has created cannot have commits from before it was mirrored,
-                // regardless of timestamps.
+                // The coordinator overwrites local commits from before `since_ms`, when an existing topic
+                // became a mirror topic. A topic that the mirror has created has no such commits, whatever
+                // their timestamps say.
                 let since_ms = if topic.start_epoch.is_some() { topic.since.0 } else { i64::MIN };
                 let creator = StateCreator::Mirror(&self.name);
                 let pending = self.context.groups.submit_for(
@@ -240,8 +255,9 @@ impl MirrorLink {
         submitted
     }
 
-    /// Lowers committed offsets to at most these end offsets. The report has the states that the topics had
-    /// before this step.
+    /// Lowers the committed offsets of this broker's groups to at most these end offsets. The report has the
+    /// states that the topics had before this step, so that the caller can tell whether this broker had
+    /// already seen the cutover and stopped copying offsets.
     pub(crate) async fn lower_offsets(&self, ends: &[(String, i32, Offset)]) -> Status {
         let mut report = self.partition_report();
         // Wait for any concurrent `submit` that has seen an earlier topic state, so that its offsets reach

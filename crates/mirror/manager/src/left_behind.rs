@@ -1,5 +1,14 @@
-//! Watches the source for records that no fetcher copies, such as those from producers that were not moved at
-//! the cutover.
+//! Watches a mirror's source cluster for records that are not copied, and warns the operator about them.
+//!
+//! A *cutover* stops the mirroring of a topic and makes it writable here. A producer that was not moved to
+//! this cluster then keeps writing to the source, and no fetcher notices. A task on each broker therefore
+//! polls the source for two cases:
+//!
+//! - A partition that this broker leads has grown at the source, although its topic is stopped. This is
+//!   logged, and shows as the partition's lag.
+//! - The source has records in a *missing* partition, which does not exist here and will not be created,
+//!   because the mirroring has stopped. Only the coordinating broker (the active one with the lowest id)
+//!   checks this, and adds a [`Note`] to the mirror's status.
 
 use std::sync::Arc;
 
@@ -24,8 +33,8 @@ impl MirrorLink {
         let mut reported = 0;
         loop {
             let mut source_metadata = self.connected().await;
-            // Refresh the metadata, because only current metadata shows that the source has begun to mirror
-            // this cluster.
+            // If the source has begun to mirror this cluster (a failback), it grows by our own records, which
+            // is no reason to warn. Only current metadata shows that, so refresh it.
             if self.topics().iter().any(|topic| topic.state == MirrorState::Stopped) {
                 source_metadata = self.refresh().await.unwrap_or(source_metadata);
             }

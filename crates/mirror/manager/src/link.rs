@@ -1,5 +1,15 @@
-//! The link: the state that the tasks of one mirror share on one broker, such as the connections to the
-//! source, its latest metadata, and the progress of the partitions that this broker leads.
+//! The *link*: the state that the tasks of one mirror share on one broker.
+//!
+//! A mirror copies topics, committed offsets and ACLs from a *source* cluster, until a *cutover* makes the
+//! topics writable here. Each broker has one [`MirrorLink`] per mirror, and the mirror's tasks are its
+//! methods, most of them in other modules. This file has what they all need:
+//!
+//! - The connections to the source and its latest metadata, which the task `watch_source` refreshes.
+//! - A [`LedPartition`] with the progress of each mirrored partition that this broker leads.
+//! - This broker's *report* ([`Status`]), which covers those partitions, its groups, and a [`Note`] for
+//!   anything that is not copied. No broker knows the whole state, so `merge_other_brokers` adds the reports
+//!   of the others.
+//! - `alter`, which asks the controller to change the mirror's state in the metadata.
 
 use std::{
     collections::HashMap,
@@ -37,7 +47,8 @@ use crate::{
 /// Backoff between two requests for the source's metadata. It grows while the metadata stays the same.
 const REFRESH_PAUSE: Backoff = Backoff::from_millis(100, 2_000);
 /// How many times per `delete.retention.ms` the metadata records when a compacted mirror topic was last
-/// caught up.
+/// caught up. A new leader needs that time to tell whether the source may have removed a tombstone that was
+/// not copied.
 const STEPS_PER_RETENTION: i64 = 8;
 /// Minimum time in milliseconds between two such updates.
 const MIN_STEP_MS: i64 = 5_000;
@@ -73,7 +84,8 @@ pub(crate) struct LedPartition {
 }
 
 impl LedPartition {
-    /// Returns the stored [`complete_at`](MirroredTopic::complete_at) for the present log.
+    /// Returns the time at which the present log was last caught up, according to the metadata. See
+    /// [`MirroredTopic::complete_at`].
     pub(crate) fn complete_at(&self, topic: &MirroredTopic) -> Option<Millis> {
         topic.complete_at(self.replica.name().partition, self.replica.view().log_end)
     }
@@ -116,9 +128,10 @@ pub(crate) struct MirrorLink {
     pub(crate) missing_report: Mutex<Status>,
     /// Serializes the runs that copy topics, so that an older run cannot undo a newer one.
     pub(crate) topics_lock: tokio::sync::Mutex<()>,
-    /// Does the same for offsets.
+    /// Serializes the runs that copy offsets, for the same reason.
     pub(crate) groups_lock: tokio::sync::Mutex<()>,
-    /// Held from the check of a topic's state until its offsets are submitted to the coordinator.
+    /// Held from the check that a topic is still being mirrored until its offsets are submitted to the
+    /// coordinator, so that a cutover can wait for these offsets before it lowers them.
     pub(crate) committing: Mutex<()>,
     pub(crate) copied_bytes: Counter,
     /// Monotonic time until which the throttle allows no fetch.
@@ -277,13 +290,15 @@ impl MirrorLink {
     fn partition_status(&self, topic: &MirroredTopic, led: &LedPartition) -> Option<PartitionStatus> {
         let view = led.replica.view();
         let log = led.replica.mirrored_log()?;
+        // After a cutover, the mirrored records end where the first epoch with local writes begins.
         let is_own = |epoch| topic.own_epoch.is_some_and(|own| epoch >= own);
         let own_start = log.epochs.entries().iter().find(|(epoch, _)| is_own(*epoch));
         let offset = own_start.map_or(view.high_watermark, |(_, start)| *start);
         let mut progress = led.progress.lock();
         if topic.state == MirrorState::Starting {
-            // Discard the progress from an earlier period of mirroring. This reset cannot be missed, because
-            // every `--start` waits for this report.
+            // A writable topic is about to be mirrored, so discard any progress from an earlier period of
+            // mirroring. This reset cannot be missed, because the topic leaves `Starting` only after all its
+            // leaders have reported.
             *progress = Progress::default();
         }
         let problem = match topic.state {

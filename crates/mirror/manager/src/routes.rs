@@ -1,5 +1,11 @@
 //! Assigns each mirrored partition that this broker leads to a fetcher that is connected to the partition's
-//! leader at the source.
+//! leader in the source cluster.
+//!
+//! A [`Route`] is one connection to a source broker, and has one fetcher task. If a mirror has several
+//! connections per broker, the hash of a partition's name selects one. Whenever the metadata of either
+//! cluster changes, the assignment is computed anew, and each fetcher receives its list of partitions
+//! ([`Jobs`]). A partition that cannot be assigned, for example because the source has deleted its topic,
+//! gets a [`MirrorProblem`] in its status instead.
 
 use std::{
     collections::HashMap,
@@ -83,8 +89,11 @@ impl MirrorLink {
         (self.context.replicas.generation(), image.configs_offset, image.topics.partition_count())
     }
 
-    /// Returns the jobs by route. `is_fresh` is false if the source's metadata in `source_metadata` may be
-    /// older than a local topic, and failures are not reported then.
+    /// Returns the partitions to copy by route, and reports the problem of each partition that has no route.
+    ///
+    /// `is_fresh` is false if the local metadata has just changed. `source_metadata` may then be older than a
+    /// new local topic, which would wrongly seem to be missing at the source, so problems that ask an
+    /// operator to act are not reported yet.
     fn plan(
         &self,
         source_metadata: &Result<Arc<SourceMetadata>, String>,

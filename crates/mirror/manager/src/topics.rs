@@ -1,8 +1,18 @@
-//! Copies the source's ACLs, topics, partitions and configs.
+//! Copies the ACLs, topics, partitions and configs of a mirror's source cluster. Other modules copy the
+//! records.
 //!
 //! The coordinating broker (the active one with the lowest id) periodically compares the source with the
-//! local metadata, and sends the differences to the controller. Whatever cannot be copied becomes a [`Note`]
-//! in the mirror's status.
+//! local metadata, and sends the differences to the controller. One run has these steps:
+//!
+//! 1. Select the source's topics that are already mirrored, or that match the mirror's settings and do not
+//!    exist here.
+//! 2. Copy the ACLs. If that fails, no topic is created, because it would be readable without its ACLs.
+//! 3. Fetch the topics' configs from the source, and the status of each partition from its local leader.
+//! 4. Create the new topics, and update the configs and partition counts of the others. An update also moves
+//!    a formerly writable topic from `Starting` to `Mirroring` once its local transactions have ended, and
+//!    stores when a compacted topic was last caught up (`complete_at`).
+//!
+//! Whatever cannot be copied becomes a [`Note`] in the mirror's status.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,8 +1,16 @@
-//! Counts the dead letters of a share group (KIP-1191), and resends them to their original partitions (ADR
-//! 0066).
+//! Counts the dead letters of a share group (KIP-1191), and resends or discards them (ADR 0066). The command
+//! line tool and the console use this module, which sends only Kafka's standard requests.
 //!
-//! A dead letter is *waiting* until it is resent or discarded. Because individual records cannot be deleted
-//! from a topic, the handled offsets are tracked as the committed offsets of a dedicated consumer group.
+//! A *dead letter* is a record that a broker writes to a group's dead letter topic when the group has failed
+//! to process a record. Its headers name the original topic, partition and offset, and it may contain a copy
+//! of the record. To *resend* it is to produce that record to its original partition again.
+//!
+//! A dead letter is *waiting* until it is resent or discarded, and *handled* after that. Because individual
+//! records cannot be deleted from a topic, the handled offsets (the *progress*) are stored as the committed
+//! offsets of a dedicated consumer group.
+//!
+//! [`DeadLetters::open`] fixes the offsets to work on, and the caller then calls `count`, `send` or
+//! `discard`. A call of `send` or `discard` is a *run*, and holds a lock that keeps other runs out.
 
 mod letter;
 mod lock;
@@ -99,8 +107,8 @@ impl DeadLetterCounts {
     }
 }
 
-/// The selected dead letters that existed when it was opened. Later ones are excluded, because a record that
-/// fails again after being resent would otherwise cause an endless loop.
+/// The selected dead letters that existed at the time of [`open`](Self::open). Later ones are excluded,
+/// because a record that fails again after being resent would otherwise cause an endless loop.
 pub struct DeadLetters<'a> {
     reader: Reader<'a>,
     group: String,

@@ -1,7 +1,9 @@
 //! Skips a batch that is too large to read.
 //!
-//! The batch header shows which offsets the batch covers, so all of them can be reported as too large at
-//! once, instead of fetching the same batch again for each offset.
+//! A client with a memory limit, such as the console, does not read a Fetch response that exceeds the limit.
+//! The fetch fails with `Error::TooLong`, which keeps only the first bytes of the response. These contain the
+//! header of the first batch, which shows the offsets that the batch covers, so all of them can be reported
+//! as too large at once, instead of fetching the same batch again for each offset.
 
 use std::ops::Range;
 

@@ -1,4 +1,16 @@
 //! Checks the `Host` header of requests to a [`Site`], and authenticates its clients.
+//!
+//! A site is an HTTP listener that serves users, such as the console or the schema registry. It has no
+//! accounts of its own, but accepts the certificates, passwords and OAuth tokens of the node's Kafka
+//! listeners. To slow down password guessing without locking out other users,
+//! [`SiteAuthenticator::authenticate`] takes each attempt through these steps:
+//!
+//! 1. The attempt waits in a queue for its source address, so that a flood delays only that address. A
+//!    browser that has logged in before presents a *priority token* from a cookie, and gets a separate queue.
+//! 2. It waits for the single permit to check a password.
+//! 3. The rate limiter refuses it if its user name has failed too often, and delays it briefly after any
+//!    failure.
+//! 4. The password is checked against each permitted Kafka listener, and a failure is counted.
 
 use std::{
     hash::{BuildHasher as _, RandomState},

@@ -1,4 +1,18 @@
-//! The rule for authentication over HTTP: a client needs the same credentials as a Kafka client (ADR 0065).
+//! Derives from the node's Kafka listeners how the clients of a *site* must authenticate (ADR 0065). A site
+//! is an HTTP listener that serves users, such as the console or the schema registry.
+//!
+//! A site must not be a way around the cluster's security, so its clients need the same credentials as Kafka
+//! clients. If the cluster has neither ACLs nor authentication, the site is open too. Otherwise each client
+//! listener, or only the one that the site's setting `authentication.listener` names, contributes one method:
+//!
+//! | Kafka listener | Method of the site |
+//! |---|---|
+//! | SASL, with a mechanism other than Kerberos | a password or token, plus a certificate if the listener requires one |
+//! | SSL with client certificates | a certificate |
+//! | no authentication | open, but only if `authentication.listener` names this listener |
+//!
+//! A method with certificates also requires that the site has the same TLS settings as the listener. If no
+//! method remains, nobody can authenticate, and the error tells the operator what to change.
 
 use ottla_config::{BrokerConfig, ClientAuth, Listener, SaslMechanism, SecurityProtocol, TlsConfig};
 use ottla_metadata::Image;
@@ -6,8 +20,8 @@ use ottla_metadata::Image;
 /// The settings of an HTTP listener that serves users.
 #[derive(Clone, Debug, Default)]
 pub struct Site {
-    /// The `NAME` in the site's settings `ottla.NAME.*`. Its last dot-separated word is the `WORD` in
-    /// `listener.name.WORD.*`.
+    /// The `NAME` in the site's settings `ottla.NAME.*`, such as `schema.registry`. Its last word is the
+    /// listener name for the site's TLS settings, as in `listener.name.registry.ssl.*`.
     pub name: &'static str,
     /// Additional host names under which clients reach the site.
     pub host_names: Vec<String>,

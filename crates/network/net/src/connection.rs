@@ -1,7 +1,23 @@
-//! Serves one connection: reads requests, passes them to the service, and sends the responses in order.
+//! Serves one accepted connection: reads requests, passes them to the service, and sends the responses in
+//! order. The *session* is the service's state for this connection, such as its user and its quotas.
 //!
-//! An idle connection is only a small future without buffers. When bytes arrive, it allocates an
-//! [`ActiveConnection`], which lives until no request is in flight or partly read.
+//! An idle connection is only a small future without buffers ([`serve`]). When bytes arrive, it allocates an
+//! [`ActiveConnection`], which repeats these steps until no request is in flight or partly read:
+//!
+//! 1. `read` moves complete requests from the socket to the queue `arrived`.
+//! 2. `dispatch` calls the service for each of them. Unlike in Kafka, several requests can be in flight, so a
+//!    response that is unfinished, or that follows an unfinished one, waits in `pending_responses`.
+//! 3. `wait` waits for the next response or for more bytes, and enforces the timeouts.
+//!
+//! Three resources are shared with the other connections:
+//!
+//! - The *memory budget* for requests. Each request holds a `permit` for its bytes until its response is
+//!   sent.
+//! - The *response budgets*, against which large responses count while they are unsent.
+//! - The *call permits*, which limit how many expensive requests ([`WorkClass`]) run at once.
+//!
+//! A slow client must not keep these from others, so its connection is closed if it holds memory without
+//! making progress while that memory is scarce.
 
 use std::{
     collections::VecDeque,
@@ -64,8 +80,9 @@ pub(crate) async fn serve(
                 Err(_) if auth_timeout.is_some() => return CloseReason::Unauthenticated,
                 Err(_) if session.stays_open() => continue,
                 Err(_) if is_unused => {
-                    // Reset instead of closing, because a controller interprets the orderly close of a
-                    // connection on which it has sent nothing as the exit of this process (ADR 0047).
+                    // Reset instead of closing. A controller keeps a connection on which it sends nothing, in
+                    // order to detect crashes, and interprets its orderly close as the exit of this process
+                    // (ADR 0047).
                     transport.reset();
                     return CloseReason::Idle;
                 }
@@ -117,7 +134,7 @@ struct ActiveConnection<'a> {
     reader: FrameReader,
     arrived: VecDeque<ReceivedFrame>,
     pending_responses: PendingResponses,
-    /// True if the next request must wait until the last of `pending_responses` is sent. Meaningless while
+    /// True if the next request must wait until all of `pending_responses` are sent. Meaningless while
     /// `pending_responses` is empty.
     next_must_wait: bool,
     /// Counts the responses in `pending_responses` that are finished. Created with the first unfinished
@@ -254,7 +271,8 @@ impl<'a> ActiveConnection<'a> {
             && !adds_to_shortage
     }
 
-    /// True if any finished response that is queued behind an earlier one counts against this budget.
+    /// True if any finished response that is queued behind an earlier one counts against the response budget
+    /// of this kind.
     fn holds(&self, kind: ResponseKind) -> bool {
         self.queued.as_ref().is_some_and(|queued| queued.counted[kind as usize].load(Ordering::Relaxed) > 0)
     }
@@ -265,6 +283,7 @@ impl<'a> ActiveConnection<'a> {
         while self.may_serve_next(session) {
             let Some(ReceivedFrame { frame, permit }) = self.arrived.pop_front() else { break };
             let work = session.work(&frame);
+            // These classes run only after all earlier responses are sent, see `WorkClass`.
             if matches!(work, WorkClass::Query | WorkClass::Long) && !self.pending_responses.is_empty() {
                 self.arrived.push_front(ReceivedFrame { frame, permit });
                 self.next_must_wait = true;
@@ -272,7 +291,8 @@ impl<'a> ActiveConnection<'a> {
             }
             let mut call_permit = CallPermit::Free;
             if !work.is_quick() {
-                // The request holds memory during this write.
+                // Send the collected responses before the slow call. `true` means that the connection holds
+                // further memory during the write, namely that of this request.
                 std::mem::take(&mut outbox)
                     .send(self.shared, self.transport, self.meter.as_deref(), true)
                     .await?;
@@ -397,7 +417,8 @@ impl<'a> ActiveConnection<'a> {
         let may_read = !self.closing && self.arrived.is_empty() && may_serve;
         // One timer serves both limits on an incomplete frame: the minimum speed and the idle timeout.
         let unfinished = may_read && !self.reader.is_empty();
-        // A later response may finish at any time, and must then wait for the first one.
+        // With several pending responses, wake up periodically: a later one may finish at any time, and then
+        // holds response memory while it waits for the first.
         let several = self.pending_responses.len() > 1;
         let since = Instant::now();
         let check = since + SLOW_AFTER;
@@ -411,7 +432,8 @@ impl<'a> ActiveConnection<'a> {
                 self.paused_until.map_or(check, |end| end.min(check))
             }
         };
-        // Shortly before the idle timeout, wake up for any byte.
+        // Normally, wake up only when the rest of the frame has arrived. Shortly before the idle timeout,
+        // wake up for any byte, so that a slow sender does not count as idle.
         let missing = match expiry <= since + SLOW_AFTER {
             true => 1,
             false => self.reader.missing(self.shared.limits.receive_buffer),
@@ -448,6 +470,8 @@ impl<'a> ActiveConnection<'a> {
             return Err(CloseReason::Peer);
         }
         let now = Instant::now();
+        // Close the connection if finished responses have waited too long behind an unfinished one, while
+        // their budget is exhausted.
         let is_overdue = |kind: ResponseKind| {
             now >= self.awaited_since + kind.unsent_max()
                 && self.holds(kind)

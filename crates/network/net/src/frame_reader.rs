@@ -1,8 +1,21 @@
-//! Reads frames from a connection, using memory only for bytes that have actually arrived.
+//! Reads length-prefixed frames (requests) from a connection, using memory only for bytes that have actually
+//! arrived.
 //!
-//! The length prefix is untrusted, so a client that announces 100 MB must also send them to use that much
-//! memory. Each read borrows a large buffer from the pool and returns it before the next wait. Small frames
-//! are copied out of this buffer, while a longer frame gets its own buffer, which grows as bytes arrive.
+//! All connections share one *memory budget* ([`RequestMemory`]), of which each frame holds a permit. The
+//! length prefix is untrusted, so a client that announces 100 MB must also send them to use that much memory.
+//! The bytes of a frame pass through up to three places:
+//!
+//! 1. Each read takes a large buffer from the pool, and returns it before the next wait. Complete frames are
+//!    copied out of it.
+//! 2. The start of an incomplete frame is kept in `head`, and is prepended to the next read.
+//! 3. Once about [`SMALL_READ`] bytes of it have arrived, the frame gets its own buffer ([`PartialFrame`]).
+//!    Later reads go directly into this buffer, which grows as bytes arrive.
+//!
+//! If the budget is exhausted, a connection may *borrow*: it reads one small frame's worth of bytes without a
+//! permit, so that heartbeats still get through.
+//!
+//! The reader also measures how long the sender keeps this node waiting ([`Progress`]). A *fast* sender may
+//! overtake slow ones in the wait for memory, and a *stalled* one is disconnected if others need its memory.
 
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
@@ -15,8 +28,8 @@ use crate::{
     transport::Transport,
 };
 
-/// Maximum duration of a single wait for the rest of a frame. If a wait takes longer, this process itself was
-/// not running, so the excess does not count against the sender.
+/// Maximum duration of a single wait for the rest of a frame, after which the connection's timer fires. If a
+/// wait takes longer, this process itself was not running, so the excess does not count against the sender.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(2);
 /// A sender counts as fast until it has made this node wait this long in total. Frames of fast senders need
 /// not queue behind slow uploads.
@@ -119,8 +132,8 @@ impl FrameReader {
     }
 
     /// Returns the number of bytes that are worth waiting for before the next read, which is usually the rest
-    /// of the current frame. It is at most a quarter of a fixed receive buffer, so that the client can keep
-    /// sending. After two seconds of waiting, a single byte is enough.
+    /// of the current frame. If the socket's receive buffer has a fixed size, it is at most a quarter of
+    /// that, so that the client can keep sending. After [`SLOW_AFTER`] of waiting, a single byte is enough.
     pub(crate) fn missing(&self, receive_buffer: Option<usize>) -> usize {
         if self.progress.waited >= SLOW_AFTER {
             return 1;

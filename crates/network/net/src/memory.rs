@@ -1,15 +1,23 @@
-//! The memory budget for requests that are being read or served, shared by all connections (docs/adr/0053).
+//! The memory budget for requests (frames) that are being read or served, shared by all connections
+//! (docs/adr/0053).
 //!
-//! A frame's reservation grows as its bytes arrive, so a single semaphore could deadlock: half-read frames
-//! could fill it while each waits for more. A frame that cannot grow within the main budget therefore takes
-//! its whole length from a reserve, and never waits again.
+//! The budget is a semaphore with one permit per byte. A frame's reservation grows as its bytes arrive, so a
+//! single semaphore could deadlock: half-read frames could fill it while each waits for more. A frame that
+//! cannot grow within the main budget therefore takes its whole length from a *reserve*, a separate
+//! semaphore, and never waits again. Each reserve is FIFO, and a frame uses the first one that applies:
 //!
-//! Requests that wait for other requests could deadlock too, for example when Produce requests hold all the
-//! memory until followers have fetched. Fetch requests therefore have their own reserve, and small frames can
-//! be read outside the budget.
+//! | Reserve | Frames | Why it is separate |
+//! |---|---|---|
+//! | `fetches` | Fetch requests | Produce requests may hold the other memory until followers have fetched |
+//! | `medium` | up to [`MEDIUM_MAX`] | ordinary batches must not queue behind a burst of large ones |
+//! | `finishing` | up to [`FINISHED_MAX`] | this is the general reserve |
+//! | `oversized` | all others, one at a time | such a frame may exceed the whole budget |
 //!
-//! A connection is never closed because it waits for memory. Instead, stalled senders that hold memory are
-//! closed.
+//! In addition, small frames can be read outside the budget ([`SMALL_READ`]), because the requests that hold
+//! the memory may be waiting for one of them, such as a heartbeat.
+//!
+//! A connection is never closed because it waits for memory. Instead, while any connection waits, *stalled*
+//! senders are closed: those that hold memory for a frame, but have stopped sending it.
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -23,8 +31,8 @@ use tracing::warn;
 
 use crate::pool::{BufferPool, POOLED_MIN};
 
-/// After a stalled sender is closed, each waiting frame rejoins the queue after its waiting time divided by
-/// this.
+/// After a stalled sender is closed, each waiting frame leaves the queue for memory, and rejoins it after its
+/// waiting time divided by this. The newest frames thus rejoin first, which reverses the queue.
 const REJOIN_RATIO: u32 = 16;
 /// A client that has waited this long for memory is logged.
 const LONG_WAIT: Duration = Duration::from_secs(5);
@@ -41,10 +49,9 @@ const GROWTH: usize = 4;
 /// that have arrived. Otherwise half-read frames would fill the budget, and frames could complete only
 /// through the reserve.
 const SCARCE_GROWTH: usize = 64;
-/// Maximum size in bytes of a frame that is completed from a shared reserve. Larger frames proceed one at a
-/// time.
+/// Maximum size in bytes of a frame that uses the reserve `finishing`. Larger frames use `oversized`.
 const FINISHED_MAX: usize = 8 << 20;
-/// Maximum size in bytes of a medium frame. Larger frames share a queue with the largest batches.
+/// Maximum size in bytes of a frame that uses the reserve `medium`.
 const MEDIUM_MAX: usize = 256 << 10;
 /// Minimum size in bytes of a frame's first buffer while much memory is free.
 const FIRST_BUFFER: usize = 256 << 10;
@@ -184,7 +191,8 @@ impl RequestMemory {
         } else if len <= self.finished_max() {
             (&self.finishing, len)
         } else {
-            // An oversized frame does not request all permits, because long polls may hold a few of them.
+            // An oversized frame takes three quarters of this reserve, whatever its length, so that only one
+            // fits at a time. It does not request all permits, because long polls may hold a few of them.
             (&self.oversized, self.oversized.total / 4 * 3)
         };
         let may_overtake = is_fast && std::ptr::eq(reserve, &self.finishing);
@@ -198,8 +206,9 @@ impl RequestMemory {
                 permit = reserve.take(whole) => return *held = permit,
                 permit = self.oversized.take(whole), if may_overtake => return *held = permit,
             }
-            // The queue may contain thousands of stalled senders, and detecting each one takes seconds. All
-            // frames therefore leave the queue, and the newest rejoin first.
+            // A stalled sender was closed. The queue may contain thousands more, and each is detected only
+            // seconds after it gets its memory. All frames therefore leave the queue, and the newest rejoin
+            // first, so that a new request overtakes them.
             sleep(since.elapsed() / REJOIN_RATIO).await;
             stalls.mark_unchanged();
         }

@@ -1,4 +1,11 @@
-//! Sends responses in order, coalescing several into one write.
+//! Sends the responses of a connection in order, coalescing several into one write, and accounts for their
+//! memory until they are sent.
+//!
+//! A finished [`Response`] holds two resources that all connections share: its request's `permit` from the
+//! memory budget for requests, and, if it is large, a charge against a budget for unsent responses. The
+//! connection collects the responses that are ready in an [`Outbox`], and both resources are released after
+//! the write. A client that does not read its responses would hold them indefinitely, so [`Outbox::send`]
+//! ends the connection sooner than the idle timeout if either budget is exhausted.
 
 use std::{
     future::poll_fn,
@@ -100,8 +107,9 @@ impl Outbox {
     ) -> Result<(), CloseReason> {
         if !self.frame.is_empty() {
             let held: usize = self.held.iter().map(|(permit, _)| permit.num_permits()).sum();
-            // Use the long timeout unless requests hold memory: a consumer that pauses between polls does not
-            // block the requests of others.
+            // `scarce` is the write timeout while other connections wait for request memory. It is short only
+            // if this connection holds such memory, because a consumer that merely pauses between polls
+            // blocks nobody.
             let scarce = if holds_more || held > SMALL_READ { UNREAD_SCARCE } else { shared.limits.idle };
             let limits = WriteLimits { idle: shared.limits.idle, scarce, memory: &shared.memory };
             let counted = self.held.iter().filter_map(|(_, accounting)| accounting.reservation.as_ref());
@@ -135,7 +143,7 @@ pub(crate) type PendingResponses = FuturesOrdered<BoxFuture<'static, Response>>;
 pub(crate) struct QueuedResponseCounts {
     /// Their length in bytes.
     pub(crate) bytes: AtomicUsize,
-    /// How many of them count against each response budget.
+    /// How many of them are charged to the budget of each [`ResponseKind`].
     pub(crate) counted: [AtomicUsize; ResponseKind::ALL.len()],
 }
 

@@ -1,8 +1,17 @@
 //! State that the connections of a listener share, and the scheduling of expensive calls (docs/adr/0029).
 //!
-//! An expensive call would delay every other connection on its Tokio worker, so it runs with
-//! `block_in_place`. To limit the number of threads and the memory that such calls use, each must first
-//! acquire a permit from the semaphore for its kind of work.
+//! A call hands one request frame to the service that handles Kafka's APIs, which first estimates its cost as
+//! a [`WorkClass`]. An expensive call would delay every other connection on its Tokio worker, so it runs with
+//! `block_in_place`. To limit the number of threads and the memory that such calls use, the connection first
+//! gets a permit with [`ListenerState::acquire_permit`], and then makes the call with
+//! [`ListenerState::call`]:
+//!
+//! - `Quick` and `Query` calls take milliseconds at most, so they run on the worker, without a permit.
+//! - `Authentication` calls hold their permit until they end.
+//! - `Large` calls (large client requests) and `Cluster` calls (the same from other nodes) hold it for at
+//!   most [`PERMIT_HOLD_MAX`].
+//! - `Long` calls, such as ListGroups, have the same time limit. Because their responses grow with the node's
+//!   state, they also wait until the memory budget for unsent responses has free capacity.
 
 use std::{sync::Arc, task::Poll, time::Duration};
 
@@ -40,8 +49,9 @@ pub(crate) struct ListenerState {
     pub(crate) memory: Arc<RequestMemory>,
     pub(crate) responses: Arc<ResponseMemory>,
     pub(crate) permits: CallPermits,
-    /// True once shutdown has begun. A notification with the value false cancels the waiting requests
-    /// instead. One channel carries both signals, so that a waiting request has to register only one waker.
+    /// True once the listener is closing. A notification that leaves the value false comes from
+    /// `Server::end_waiting_requests`, and closes only the connections with a request that waits for its
+    /// response. One channel carries both signals, so that a waiting request has to register only one waker.
     pub(crate) draining: watch::Receiver<bool>,
 }
 
@@ -146,7 +156,8 @@ async fn finish_with_permits(
         if let Poll::Ready(frame) = step {
             return frame;
         }
-        // The response's future has registered this task's waker.
+        // The poll above has registered this task's waker, so sleep without a permit until the response can
+        // make progress.
         futures::pending!();
     }
 }

@@ -1,4 +1,17 @@
-//! Findings on controllers, brokers, disks and the network.
+//! Derives the findings on controllers, brokers, disks and the network from a [`ClusterSnapshot`].
+//!
+//! A finding is one entry of the diagnosis that the console and `ottla cluster status` print, with a
+//! severity, the evidence and a remedy. The snapshot was collected with one user's permissions, and this file
+//! uses these parts of it:
+//!
+//! - `brokers`: the registered brokers, and whether they are fenced.
+//! - `reports`: the status report of each unfenced broker that has answered, which includes its disks.
+//! - `network`: each node's view of which other nodes it can reach. Fenced brokers are asked too, so a view
+//!   without a report shows that the process of a fenced broker is running.
+//! - `layout`: the state of all topics and the number of replicas on each broker, as one broker sees them.
+//!
+//! Missing information never counts as healthy, but becomes a finding with the severity `Unknown`. To drain a
+//! broker means to move all its replicas to other brokers.
 
 use ottla_report::{LogDirReport, network, section};
 use ottla_types::NodeId;
@@ -73,6 +86,7 @@ pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     for (id, report) in &snapshot.reports {
         let is_cordoned = BrokerState::of(snapshot, *id) == BrokerState::Cordoned;
         let disks = report.disks.iter().filter_map(|disk| disk_finding(*id, disk));
+        // A cordoned broker already has a finding, so the note is not repeated for each of its disks.
         findings.extend(disks.filter(|finding| finding.is_problem() || !is_cordoned));
     }
     // Skip network failures that a node being down could explain, because such a node already has a finding.

@@ -1,5 +1,20 @@
-//! Diagnoses groups of all types. It determines for each partition why the group is not keeping up, and then
-//! reports one finding per cause. In messages for the operator, a share group is called a queue.
+//! Diagnoses consumer, Streams and share groups for the console and `ottla cluster status`.
+//!
+//! Lag alone does not tell why a group is behind, and the facts that do are spread over the brokers: the
+//! coordinator reports the group's offsets and assignment, and the partition leaders report their logs and
+//! share partitions. [`GroupIndex::diagnose`] combines them into findings, each with a severity, evidence and
+//! a remedy:
+//!
+//! 1. It joins the facts about each partition into a [`Position`]. Its waiting record is the first record
+//!    that the group has not finished there.
+//! 2. It checks the group as a whole, for example whether it is rebalancing or cannot commit.
+//! 3. It determines for each partition why the group is not keeping up, and reports one finding per
+//!    [`Cause`].
+//! 4. If no warning or critical finding explains the lag, it checks whether the lag keeps growing.
+//! 5. For a share group, it reports pending dead letters: records in the group's dead letter topic that an
+//!    operator has neither sent again nor discarded.
+//!
+//! The worst finding is the group's verdict. In messages for the operator, a share group is called a queue.
 
 mod cause;
 mod messages;
@@ -67,7 +82,8 @@ impl GroupDiagnosis {
 pub struct GroupIndex<'a> {
     snapshot: &'a ClusterSnapshot,
     listed: BTreeMap<&'a str, &'a GroupLag>,
-    /// Share partitions by group, topic and index. The flag marks those that no leader has reported.
+    /// Share partitions by group, topic and index. The flag is true if no leader has reported the share
+    /// partition, so that only the start offset and lag stored by the share coordinator are known.
     share_partitions: HashMap<(&'a str, &'a str, i32), (&'a SharePartitionReport, bool)>,
     /// The groups that write dead letters to each topic.
     dead_letter_writers: HashMap<&'a str, HashSet<&'a str>>,
@@ -86,6 +102,7 @@ impl<'a> GroupIndex<'a> {
             .values()
             .flat_map(|it| &it.queues)
             .map(|share_partition| (share_partition, false));
+        // The leaders' reports are inserted last, so that they replace the stored state.
         for (share_partition, is_stored) in snapshot
             .stored_share_partitions
             .iter()
@@ -126,6 +143,7 @@ impl<'a> GroupIndex<'a> {
                 if let Some(share_partition) =
                     share_partition.filter(|share_partition| share_partition.load_error.is_none())
                 {
+                    // A share group has no committed offsets, so the start offset takes their place.
                     group_position.offset = share_partition.start;
                     group_position.motion = share_partition.motion;
                 }
@@ -177,7 +195,9 @@ impl<'a> GroupIndex<'a> {
         }
     }
 
-    /// Returns one finding for each cause. It describes the partition that has waited longest.
+    /// Returns one finding for each cause, which describes the worst affected partition. Partitions are
+    /// ranked by whether their waiting record is not new, then by whether their offset has stalled, then by
+    /// age, and then by lag.
     fn of_partitions(&self, group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> {
         let weight = |position: &Position<'_>| {
             (
@@ -251,7 +271,8 @@ impl<'a> GroupIndex<'a> {
         };
         let letters = count(waiting, "dead letter");
         let (severity, evidence) = if self.is_shared(topic) {
-            // A count of 0 proves nothing, because a new leader has not counted the earlier dead letters.
+            // A leader counts only the dead letters that it has written since its election. A positive count
+            // therefore proves that the group has written some, but 0 proves nothing.
             let has_own = positions
                 .iter()
                 .any(|it| it.share_partition.is_some_and(|share_partition| share_partition.dead_letters > 0));
@@ -318,7 +339,8 @@ fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> 
 fn growth(group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
     let grows = group.grows
         || positions.iter().any(|it| it.share_partition.is_some_and(|share_partition| share_partition.grows));
-    // Rising traffic also raises the lag of a group that keeps up.
+    // Rising traffic also raises the lag of a group that keeps up, so growth counts only if a waiting record
+    // is old or of unknown age, in a topic that the group still reads.
     let is_read = |it: &&Position<'_>| it.is_topic_read || !group.has_assignment();
     if !grows || group.members == 0 || positions.iter().filter(is_read).all(|it| it.age().is_young()) {
         return None;

@@ -1,4 +1,13 @@
-//! Tracks when the offsets of groups last moved, which distinguishes a stuck group from a slow one.
+//! Detects trends in a group's offsets and lag, which distinguish a stuck group from a slow one.
+//!
+//! Producers choose the timestamps, so an old unread record does not prove that a group has stalled. Each
+//! broker therefore samples its groups periodically (`history.rs` in `ottla-exporter`), and evaluates the
+//! samples here when it reports to the diagnosis:
+//!
+//! - [`OffsetTracker`] tells whether a committed offset, or the start offset of a share partition, has
+//!   changed recently, which means within [`LAG_THRESHOLD_MS`].
+//! - [`grows`] tells whether a group's lag has kept growing for minutes.
+//! - [`is_left_unread`] tells whether records arrive for a group without members, and nobody consumes them.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -42,8 +51,8 @@ fn is_recent(seconds: u32, now: Duration) -> bool {
 /// True if a lag keeps growing. `points` has pairs of a time in seconds and a lag in records, oldest first.
 ///
 /// Even a growing lag drops with each commit, so whole minutes are compared instead of single samples. The
-/// lowest lag of the last minute must exceed the lowest lag of the minute before, and also all values of an
-/// earlier minute.
+/// lowest lag of the last minute must exceed the lowest lag of the minute before, and also all values of the
+/// minute that ended 2, 10 or 30 minutes ago.
 #[must_use]
 pub fn grows(points: &VecDeque<(u32, f32)>) -> bool {
     let Some(&(now, _)) = points.back() else { return false };
@@ -57,8 +66,9 @@ pub fn grows(points: &VecDeque<(u32, f32)>) -> bool {
         && [2, 10, 30].into_iter().any(|back| is_below(minute(back).reduce(f32::max)))
 }
 
-/// True if a lag has risen and has not fallen recently. This also detects unread records in a topic with very
-/// little traffic.
+/// True if the lag is higher than at some earlier point, and has not fallen in the last ten minutes. Unlike
+/// [`grows`], this also detects unread records in a topic with very little traffic. `points` is as in
+/// [`grows`].
 #[must_use]
 pub fn is_left_unread(points: &[(u32, f32)]) -> bool {
     /// Maximum time in seconds between the commits of a consumer that is not a group member, such as a Flink
@@ -98,7 +108,8 @@ impl OffsetTracker {
         self.0.retain(|_, tracked| is_recent(tracked.sampled, now));
     }
 
-    /// Returns the motion of an offset whose current value is `offset`.
+    /// Returns the motion of an offset whose current value is `offset`: `Moves` if it has changed recently,
+    /// `Still` if it has stayed the same for [`LAG_THRESHOLD_MS`] despite lag, and otherwise `Unknown`.
     #[must_use]
     pub fn movement(&self, key: Key<'_>, offset: i64, now: Duration) -> OffsetMovement {
         match self.0.get(&hash(key)) {

@@ -1,4 +1,13 @@
-//! Findings on partitions: their replicas, their reassignments and their racks.
+//! Diagnoses partitions that are offline, under-replicated, being reassigned, or would not survive the loss
+//! of a rack.
+//!
+//! Transferring the metadata of every partition for each diagnosis would be slow, so the work has two halves:
+//!
+//! 1. One broker describes each partition as a [`Placement`], evaluates its
+//!    [`conditions`](Placement::conditions), and reports only the abnormal ones. That report becomes
+//!    `ClusterSnapshot::layout`.
+//! 2. In the console or `ottla cluster status`, [`findings`] and [`racks`] turn each condition into one
+//!    finding, which names the affected partitions and a remedy.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -13,8 +22,7 @@ use crate::{
     text::{count, number},
 };
 
-/// The replicas of one partition. Each broker evaluates the [`conditions`](Self::conditions) on its own
-/// metadata, so that reports stay small.
+/// The state of one partition's replicas, from which its [`conditions`](Self::conditions) follow.
 #[derive(Clone, Copy, Debug)]
 pub struct Placement<'a> {
     /// True if a leader runs.

@@ -1,4 +1,6 @@
-//! The input of the diagnosis. A missing entry always means "unknown".
+//! The input of the diagnosis, which `ottla-gatherer` collects from a running cluster. Most of it comes from
+//! reports, which are the brokers' responses to Ottla's private OttlaReport request. A missing entry always
+//! means "unknown".
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,11 +16,12 @@ pub struct ClusterSnapshot {
     pub brokers: Vec<Broker>,
     /// The reports of the brokers that have answered.
     pub reports: BTreeMap<NodeId, Report>,
-    /// The report from any one broker that includes the states of all topics.
+    /// The abnormal partitions of all topics, and the number of replicas on each broker. Any broker can
+    /// compute this report from its metadata, so only one is asked.
     pub layout: Option<Report>,
     /// The metadata quorum.
     pub controllers: QuorumState,
-    /// The network views of the nodes that have reported one.
+    /// Each responding node's view of which other nodes it can reach.
     pub network: Vec<NodeView>,
     /// The state of each log at the offsets of groups, as reported by its leader, by topic and then by
     /// partition and offset.

@@ -1,5 +1,17 @@
-//! Metrics about the groups of all types that this broker coordinates: Kafka's `group-coordinator-metrics`
-//! and `GroupMetadataManager`, and kafka_exporter's group metrics.
+//! Collects the groups that this broker coordinates, with their committed offsets and lag. The result is
+//! written as Prometheus metrics (Kafka's `group-coordinator-metrics` and `GroupMetadataManager`, and
+//! kafka_exporter's group metrics), and also feeds the console and the diagnosis.
+//!
+//! The broker runs one coordinator, also called a shard, for each partition of `__consumer_offsets` that it
+//! leads. [`GroupCache::describe`] works in these steps:
+//!
+//! 1. It asks all coordinators concurrently for their groups, and then for the offsets of those groups.
+//! 2. For a coordinator that does not respond in time, it reuses the previous response, so that its groups do
+//!    not vanish from the metrics. Such groups are called stale.
+//! 3. It gets the high watermark and log start offset of each partition with a committed offset, from a local
+//!    replica or from the leader.
+//!
+//! The resulting [`Groups`] computes two kinds of lag (see [`Lag`]).
 
 mod assignments;
 mod lags;
@@ -45,7 +57,8 @@ const MAX_MARKERS: i64 = 16;
 enum Lag {
     /// All offsets after the committed one, as kafka_exporter counts them.
     Offsets,
-    /// Only the offsets from the first record that the group can still read.
+    /// Like `Offsets`, but without the offsets below the log start offset, and 0 if [`Groups::skip_markers`]
+    /// has found that no record follows.
     Waiting,
 }
 
@@ -170,8 +183,8 @@ async fn describe_shard(
     submit: impl Fn(&str, OffsetFetch) -> PendingResponse<OffsetFetchResult>,
 ) -> Option<Shard> {
     let listed = timeout(TIMEOUT, listing.outcome()).await.ok()?.ok()?;
-    // Each response waits for all earlier records, so the requests are submitted together and share that
-    // wait.
+    // A coordinator responds only once its earlier writes are replicated. All requests are therefore
+    // submitted before any is awaited, so that they share that wait.
     let mut pending = Vec::with_capacity(listed.len());
     for group in listed.into_iter().filter(|group| only.is_none_or(|id| *group.group_id == *id)) {
         let fetch = OffsetFetch {

@@ -1,5 +1,16 @@
-//! Samples this broker's metrics and keeps the last hour of them, for the console's charts and for the
-//! diagnosis.
+//! Samples this broker's metrics and keeps the last hour of them in memory, so that the console can draw
+//! charts, and the diagnosis can see trends, without an external monitoring system.
+//!
+//! Every [`SAMPLE_SECONDS`], a background task records:
+//!
+//! - the broker's throughput and request latencies;
+//! - the lag of each group that this broker coordinates, and of the share partitions that it leads;
+//! - the offsets of those groups, so that the diagnosis can tell a stuck group from a slow one.
+//!
+//! Each broker knows only its own part of the cluster's lag, and a part can be missing while a leader or
+//! coordinator is unavailable. Such a sample would look as if the lag had dropped, so it is marked:
+//! `lacks_groups` marks the broker's total, and `History::gaps` marks single groups. `report.rs` reads the
+//! history.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -63,7 +74,8 @@ impl History {
         let is_kept = |time: u32| time < sample.time && sample.time - time < HISTORY_SECONDS;
         if let (None, Some(last)) = (&lags, self.samples.back()) {
             sample.lag = last.lag;
-            // Groups may have come from another broker since the last measurement.
+            // This sample repeats the last measured lag. If the number of brokers has changed since then,
+            // this broker may have taken over groups that the value does not include.
             sample.lacks_groups = last.lacks_groups || last.brokers != sample.brokers;
         }
         self.samples.retain(|old| is_kept(old.time));
@@ -71,7 +83,8 @@ impl History {
             sample.lag = lags.values().map(|lag| *lag as f32).sum();
             self.lags.retain(|id, points| {
                 points.retain(|(time, _)| is_kept(*time));
-                // A group that has moved to another coordinator may come back.
+                // A group that has moved to another coordinator may come back, so its history is kept unless
+                // the current groups already reach the limit.
                 !points.is_empty() && (lags.len() < MAX_GROUPS || lags.contains_key(id))
             });
             for (id, lag) in lags {
@@ -105,7 +118,8 @@ impl Exporter {
         let interval = i64::from(SAMPLE_SECONDS) * 1000;
         let mut before = self.counts(broker);
         loop {
-            // All brokers sample at the same times.
+            // Sample at multiples of the interval, so that the samples of all brokers can be added up. The
+            // extra 100 ms prevent a second sample for the same time if the timer fires early.
             let wall = self.node.clock.wall().0;
             let next = (wall + 100).div_euclid(interval) * interval + interval;
             tokio::time::sleep(Duration::from_millis((next - wall).unsigned_abs())).await;

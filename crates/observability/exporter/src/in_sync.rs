@@ -91,6 +91,8 @@ fn of_broker(
         if !is_awaited || partition.is_in_sync(own.id) {
             continue;
         }
+        // A replica that has left the ISR on its own and must not be elected, for example while it repairs
+        // its log, has the special directory id `INELIGIBLE` in the metadata.
         let tally = match dir {
             INELIGIBLE => &mut ineligible,
             dir if own.has_online_dir(dir) => &mut behind,

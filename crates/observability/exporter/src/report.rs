@@ -1,4 +1,21 @@
-//! Builds this node's report, from which the console and the diagnosis get their data.
+//! Builds this node's response to OttlaReport, the private request with which the console and `ottla cluster
+//! status` get the data that Kafka's APIs do not expose.
+//!
+//! The requester asks each broker and combines the reports, so a report mostly covers only what is local to
+//! this node. A bit mask selects its sections:
+//!
+//! | Section | Content |
+//! |---|---|
+//! | `DECISIONS` | the latest lines of the controller's audit log |
+//! | `GROUPS` | the groups that this broker coordinates, and the share partitions that it leads (`queues`) |
+//! | `POSITIONS` | with `GROUPS`: each group's offset and assignment in each partition |
+//! | `SAMPLES` | the broker's load during the last hour |
+//! | `DISKS` | log directories, and the logs of local replicas without a leader |
+//! | `STATES` | the abnormal partitions of the whole cluster |
+//! | `TOPICS` | size and traffic of each topic |
+//! | `OPEN_TRANSACTIONS` | the partitions with an open transaction that this broker leads |
+//!
+//! A node without the broker role provides only `DECISIONS`.
 
 mod probes;
 mod states;
@@ -20,8 +37,9 @@ use crate::{
 
 impl Exporter {
     /// Returns the sections of the report that the bit mask `sections` selects. `name` restricts it to one
-    /// topic or group. Each of the `probes` asks for the state of a log at a group's offset. The report's
-    /// decisions are those that this node has recorded.
+    /// topic or group. Each of the `probes` names a partition and a group's offset, and asks for the next
+    /// record there and its age. `DECISIONS` contains only this node's own audit log, which the caller
+    /// replaces by that of the active controller.
     pub fn report(
         self: Arc<Self>,
         sections: i32,
@@ -80,8 +98,8 @@ impl Exporter {
 
     /// Adds the groups that this broker coordinates, and the share partitions that it leads.
     pub(crate) async fn add_groups(&self, report: &mut Report, broker: &Broker, id: Option<&str>) -> Groups {
-        // The offsets are not cached between reports, because they would occupy memory even when nobody uses
-        // the console.
+        // Use a temporary cache instead of the one for scrapes, because cached offsets would occupy memory
+        // even when nobody uses the console.
         let groups = GroupCache::default().describe(broker, id).await;
         report.groups = groups.lags();
         let share_partitions = shares::describe(&broker.deliveries).await;
@@ -90,6 +108,7 @@ impl Exporter {
         for share_partition in share_partitions.into_iter().flatten().map(shares::to_report) {
             match id.is_none_or(|id| share_partition.group == id) {
                 true => report.queues.push(share_partition),
+                // The diagnosis must know whether other groups write to the same dead letter topic.
                 false => of_others.extend(share_partition.dead_letter_topic),
             }
         }

@@ -1,4 +1,10 @@
-//! Collects diagnosis input for Apache Kafka brokers, which do not provide Ottla's reports.
+//! Completes the input of the diagnosis for brokers that run Apache Kafka.
+//!
+//! The diagnosis relies on each broker's response to the private request OttlaReport, and takes a missing
+//! report for a broker that does not answer. Kafka does not support that request, so this file builds reports
+//! in its place. [`mark`] only keeps such brokers from looking dead. `ottla cluster status` also calls
+//! [`add_kafka_brokers`], which derives their disks from standard admin requests, and likewise the states of
+//! all topics (`layout`) if no Ottla broker has reported them.
 
 use ottla_balancer_core::{Cluster, Dir, Topic};
 use ottla_diagnosis::{Broker, ClusterSnapshot, Placement};

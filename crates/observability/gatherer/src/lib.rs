@@ -1,7 +1,19 @@
 //! Collects the input of the diagnosis from a cluster, with the permissions of one user (ADR 0067).
 //!
-//! The console and `ottla cluster status` both call [`gather`]. If a request gets no response, its data is
-//! missing from the result, and `ottla-diagnosis` reports that.
+//! The console and `ottla cluster status` both call [`gather`], and pass the resulting [`ClusterSnapshot`] to
+//! `ottla-diagnosis`, which does no I/O. Depending on the requested sections, the steps are:
+//!
+//! 1. List the registered brokers.
+//! 2. Request a report (the private API OttlaReport) from each unfenced broker, with its disks, the groups
+//!    that it coordinates and the share partitions that it leads. Also ask all brokers which nodes they can
+//!    reach.
+//! 3. Request the layout, which lists the abnormal partitions of all topics, from one broker.
+//! 4. Get the stored state of share partitions that no leader has reported.
+//! 5. Send probes, which ask each partition's leader for the next record at a group's offset, and for its
+//!    age.
+//! 6. Look up the transactional ids of blocking transactions, and count the dead letters of share groups.
+//!
+//! If a request gets no response, its data is missing from the result, and `ottla-diagnosis` reports that.
 
 mod kafka_brokers;
 mod logs;
@@ -63,7 +75,8 @@ pub fn gather<'a>(
         if sections & section::POSITIONS != 0 {
             queues::add_stored(client, &mut snapshot, name.is_some()).await;
             logs::add(client, &mut snapshot).await;
-            // After an offset reset, the stored start offsets replace the leaders' and need new probes.
+            // After an offset reset, a leader may still report the old start offset of a share partition. The
+            // stored one then takes its place, and needs a new probe.
             if name.is_some() && queues::drop_outdated(&mut snapshot) {
                 logs::add(client, &mut snapshot).await;
             }

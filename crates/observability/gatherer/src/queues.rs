@@ -1,4 +1,17 @@
-//! Collects the information about share groups that their partition leaders do not have.
+//! Collects the information about share groups (queues) that the reports of their partition leaders lack.
+//! `gather` calls these functions while it builds the input of the diagnosis, in this order:
+//!
+//! 1. [`add_stored`] gets the start offset and lag that the share coordinator has stored, for share
+//!    partitions that no leader has loaded, or whose offsets may have just been reset.
+//! 2. [`drop_outdated`] discards a leader's report if it still shows the start offset from before such a
+//!    reset.
+//! 3. [`count_dead_letters`] counts the records in each group's dead letter topic that an operator has
+//!    neither resent nor discarded. It compares only offsets, so if several groups share the topic, the count
+//!    is an upper bound.
+//! 4. [`exclude_other_groups_dead_letters`] therefore reads the records of such a topic, so that a group is
+//!    not blamed for the dead letters of others.
+//!
+//! Each step that sends requests has a timeout, after which the remaining data stays unknown.
 
 use std::collections::{HashMap, HashSet};
 
@@ -52,8 +65,10 @@ pub(crate) async fn add_stored(client: &Client, snapshot: &mut ClusterSnapshot, 
     snapshot.stored_share_partitions = stored;
 }
 
-/// Removes the leaders' reports on share partitions whose start offset differs from the stored one. Returns
-/// true if it removed any.
+/// Removes the leaders' reports on share partitions whose start offset differs from the stored one, which
+/// means that the leader has not noticed an offset reset yet. Returns true if it removed any. The snapshot
+/// must cover a single group, and nothing is removed if it has members, because only an empty group can be
+/// reset.
 pub(crate) fn drop_outdated(snapshot: &mut ClusterSnapshot) -> bool {
     if snapshot.reports.values().flat_map(|report| &report.groups).any(|group| group.members > 0) {
         return false;
@@ -121,8 +136,9 @@ pub(crate) async fn exclude_other_groups_dead_letters(client: &Client, snapshot:
 async fn have_records(client: &Client, names: &[&str]) -> HashMap<String, bool> {
     let Ok(topics) = client.named_topics(names).await else { return HashMap::new() };
     let mut filled = HashMap::new();
-    // The errors do not name their topics. If all of them say that the topic does not exist, every topic
-    // starts out as empty.
+    // A topic that does not exist has no records, but the errors do not name their topics. Only if all errors
+    // say that the topic does not exist can the failed topics be counted as empty. The code below overwrites
+    // the entries of the existing topics.
     if topics
         .iter()
         .filter_map(|it| it.as_ref().err())

@@ -1,4 +1,16 @@
-//! The source of a batch's records: the payload itself, or a window over decompressed chunks.
+//! Finds the records in the payload of a batch, for the readers `Records` and `Entries` and for compaction.
+//!
+//! A [`Cursor`] hides whether the payload is compressed. An uncompressed payload is read in place. A
+//! compressed one may expand to a huge size, so it is decompressed chunk by chunk into a *window*, a buffer
+//! that holds only the bytes that are not consumed yet. To read a record, call [`Cursor::locate`], which
+//! decompresses until the whole record is in the window, and then [`Cursor::take`].
+//!
+//! Three limits protect against decompression bombs:
+//!
+//! - `limit` bounds the decompressed size of the whole payload, and thereby the time.
+//! - `block_limit` bounds a block or frame that the codec can only decompress in one piece.
+//! - `max_held_bytes` bounds a single record. `locate` stops decompressing for a larger one, and the caller
+//!   refuses or skips it.
 
 use crate::{
     compression::{Buffer, Codec, Decoder, DecompressError},

@@ -1,18 +1,28 @@
-//! Tracks a broker's connectivity: its session with the controller, and the other brokers that it can reach
-//! (ADR 0048).
+//! Detects that a broker is isolated from its cluster, and which other brokers it cannot reach (ADR 0048).
 //!
 //! An isolated broker would otherwise keep serving clients from outdated metadata, and acknowledge `acks=1`
-//! records that are later lost. [`Connectivity`] therefore decides:
-//! - whether the broker may run the jobs that only one node may run at a time;
-//! - whether the broker fences itself by closing client connections, so that its clients go elsewhere;
-//! - which leaders its heartbeats report as unreachable.
+//! records that are later lost. `ottla-membership` feeds [`Connectivity`] with heartbeat responses and a
+//! periodic tick, and sends the *probes* that the tick returns: requests that check whether another broker
+//! responds. No probes are sent as long as fetches and heartbeats get responses.
 //!
-//! A *probe* is a request that checks whether another broker responds. No probes are sent as long as fetches
-//! and heartbeats get responses. In a *handover*, the controller moves the leadership of partitions away from
-//! a broker that its followers cannot reach.
+//! **The session.** Each heartbeat that the controller accepts renews this broker's session. Without a
+//! renewal, the broker reacts in two steps:
 //!
-//! The session expires in real time, because the controller does not wait for a paused broker. In contrast,
-//! the time for which another broker has been silent counts only while this process runs.
+//! 1. After half a session timeout, heartbeats count as *failing*. The broker probes the other brokers, whose
+//!    metadata may show that the controller has fenced it.
+//! 2. After a whole session timeout, the session has *lapsed*. The broker stops the jobs that only one node
+//!    may run at a time. If it also has a [`SelfFenceReason`], it *fences itself*: it closes client
+//!    connections, so that its clients go elsewhere. The timeout alone is no such reason, because a loss of
+//!    the controller quorum would then stop all partitions.
+//!
+//! **Links to other brokers.** A leader that has not answered this broker's fetches for a third of the
+//! session timeout is *suspected*, and is probed. If it stays silent, the heartbeats report it as
+//! unreachable. The controller can then move the leadership of its partitions to other brokers, which is
+//! called a *handover*.
+//!
+//! [`Connectivity::has_session`] uses real time, because the controller does not wait for a paused broker.
+//! Probing, self-fencing and reports count only the time in which this process runs, so that a pause of the
+//! process is not mistaken for a network failure.
 
 mod fields;
 #[cfg(test)]
@@ -279,8 +289,9 @@ impl Connectivity {
         suspect_silent_ms: Option<i64>,
     ) -> Option<MonitoredBroker> {
         let previous = self.monitored.get(&broker.id);
-        // A dead broker would have been fenced by now, so the link to this one is broken. A restart does not
-        // fix that, so its state is kept across broker epochs.
+        // Two session timeouts of silence, while our own session is valid, mean that the link to that broker
+        // is broken, because the controller would have fenced a dead broker by now. A restart does not fix a
+        // link, so the silence keeps counting even if that broker gets a new epoch or is fenced.
         let is_isolated =
             !self.has_lapsed() && previous.is_some_and(|it| it.silent_ms >= 2 * self.settings.session_ms);
         let previous = previous.filter(|previous| {
@@ -305,7 +316,7 @@ impl Connectivity {
             _ => silent_ms,
         };
         let is_watched = if broker.is_fenced {
-            // That broker may have been unfenced since this image.
+            // Our image may be outdated, so a broker that it shows as fenced may be unfenced by now.
             self.has_lapsed() || is_isolated
         } else {
             // A silent broker is still monitored after it has lost its leaderships, so that it is not elected
@@ -337,8 +348,9 @@ impl Connectivity {
             voters.contains(&node).then(|| voters.iter().copied().filter(|id| *id != node).collect());
     }
 
-    /// True if this node and the brokers that respond make up at least half of the voters. Every majority
-    /// then includes one of them, so their metadata would show it if this broker had been fenced.
+    /// True if this node is a voter of the controller quorum, and together with the voters that respond makes
+    /// up at least half of all voters. Any majority that fences this broker then includes one of them, so a
+    /// probe would reveal the fencing, and there is no need to guess from the number of silent brokers.
     fn reaches_half_of_voters(&self) -> bool {
         let Some(others) = &self.other_voters else { return false };
         let answers = |monitored: &&MonitoredBroker| {
@@ -364,8 +376,9 @@ impl Connectivity {
         self.fence_evidence.or(may_be_replaced.then_some(SelfFenceReason::Minority { silent, all }))
     }
 
-    /// Returns the report for the next heartbeat. If it has a list of unreplicated topics, the caller must
-    /// fill that list.
+    /// Returns the report for the next heartbeat. After the controller has said that a follower cannot reach
+    /// this broker, `unreplicated` is an empty set. The caller must add the topics whose `acks=1` or `acks=0`
+    /// records a handover would lose.
     pub fn report(&self) -> ReachabilityReport {
         let ConnectivitySettings { session_ms, explicit_lag_ms, .. } = self.settings;
         // The report should reach the controller before the leader removes its followers from the ISR for

@@ -1,9 +1,30 @@
-//! Decides what one replica fetcher requests from its leader next. This module does no I/O: events and the
-//! time are arguments.
+//! Decides what one replica fetcher requests from its leader next.
+//!
+//! A fetcher replicates partitions from one leader, like Kafka's `ReplicaFetcherThread`. Mirrors of other
+//! clusters use the same logic. This module does no I/O: the fetcher's task calls [`FetcherCore::next`],
+//! performs the returned [`Step`], and reports the results and the time. For a Fetch response, it calls
+//! `on_response`, then `check` for each partition, then applies the records and reports the log's new
+//! position.
 //!
 //! The leader takes a fetch offset as the follower's acknowledgement of all earlier records. Therefore a
-//! request never has an offset beyond the appended records, and it leaves out the partitions whose records
-//! are still being appended.
+//! request never has an offset beyond the appended records, and it contains only the partitions that are
+//! `Ready`:
+//!
+//! | Stage | Entered when | Left when |
+//! |---|---|---|
+//! | `Ready` | the partition is assigned, or another stage ends | one of the events below occurs |
+//! | `Appending` | another task gets its records to append | that task reports the result |
+//! | `OutOfRange` | the leader's local log lacks the fetch offset | the log is adjusted after ListOffsets |
+//! | `Paused` | an error occurs, or the replication quota is used up | the pause is over |
+//! | `Failed` | its disk has failed | it is assigned again |
+//!
+//! Two mechanisms avoid idle time:
+//!
+//! - The leader may hold a Fetch until it has records (a long poll). If a partition that is missing from that
+//!   request becomes ready, the fetcher *interrupts* the poll and sends a new request.
+//! - The next request normally waits for all appends. If enough other partitions have a backlog to fill
+//!   another response, the fetcher *fetches ahead* instead, leaving out the lagging partitions that are still
+//!   being appended.
 
 mod backlog;
 mod session;
@@ -30,8 +51,9 @@ const MAX_INTERRUPTING_FAILURES: u32 = 6;
 /// waking those tasks costs more than it saves.
 const MIN_PARALLEL_APPEND_BYTES: usize = 1 << 20;
 
-/// The log start offset that a replica sends in its Fetch if it may have to resync. Kafka treats it like -1,
-/// an unknown log start.
+/// The log start offset that a replica sends in its Fetch if it has lost records, and may have to resync
+/// (discard its log and replicate it again). An Ottla leader then keeps it out of the ISR. Kafka treats the
+/// value like -1, an unknown log start.
 pub(crate) const START_BEFORE_RESYNC: Offset = -2;
 
 /// End and start of a replica's log.
@@ -77,8 +99,8 @@ enum PauseReason {
 #[derive(Clone, Debug)]
 struct FetchedPartition {
     leader_epoch: LeaderEpoch,
-    /// The position that requests report. The leader relies on the reported log start, so the log start
-    /// advances here only after it has been synced.
+    /// The position that requests report. DeleteRecords is acknowledged once all replicas have reported the
+    /// new log start, so the log start advances here only after it has been synced to disk.
     position: LogPosition,
     stage: Stage,
     /// Errors since the last progress.

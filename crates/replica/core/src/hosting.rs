@@ -1,5 +1,16 @@
-//! Decides which logs and future logs a broker may delete, and which replicas matter for its claim of a clean
-//! shutdown.
+//! Rules that keep a broker from deleting the last copy of records.
+//!
+//! The replica manager asks these pure functions before it gives up a log, because the metadata or another
+//! replica may have lost data that this log still has. In case of doubt, the log becomes a *stray directory*:
+//! it is renamed to end in `-stray`, and left to the operator. The rules cover four situations:
+//!
+//! - The metadata image no longer places a replica on this broker ([`RemovalReason`]).
+//! - The broker shuts down with a corrupt log, and must decide whether to report a clean shutdown
+//!   ([`may_be_elected`]).
+//! - A replica has *resynced*, that is, set its old log aside and replicated the partition again, and the old
+//!   log may now be deleted ([`has_replaced`]).
+//! - Startup finds a future log, the unfinished copy of a move between log directories ([`FutureLogAction`],
+//!   [`first_difference`]).
 
 use std::sync::Arc;
 
@@ -58,7 +69,8 @@ impl RemovalReason {
 }
 
 /// True if the controller may still elect the replica on `node`. If the log of such a replica is corrupt, the
-/// broker must not claim a clean shutdown.
+/// broker must not claim a clean shutdown, which would tell the controller that it has lost no records
+/// (KIP-966).
 pub fn may_be_elected(node: NodeId, broker_epoch: i64, name: &TopicPartition, image: &Image) -> bool {
     // The broker epoch is the offset of the registration in the metadata log. An older image may lack the
     // partition.
@@ -67,7 +79,8 @@ pub fn may_be_elected(node: NodeId, broker_epoch: i64, name: &TopicPartition, im
 }
 
 /// Returns whether a resync has replaced all records of the old log, whose last epoch and end are `old`.
-/// Returns `None` until the replica is eligible to lead again.
+/// Returns `None` while the resync is unfinished: until the replica has caught up, and the metadata allows
+/// its election again (`is_eligible`).
 ///
 /// Two logs that have the same epoch at an offset are equal up to that offset (KIP-101). The old log can
 /// therefore have additional records only if they were never committed, or if an election has discarded them.
@@ -90,7 +103,8 @@ pub enum FutureLogAction {
 }
 
 impl FutureLogAction {
-    /// Decides what to do with the copy. `is_of_log` is true if the copy has the log's topic id.
+    /// Decides what to do with the copy. A log or copy "has a loss" if it lacks records that it had synced to
+    /// disk. `is_of_log` is true if the copy has the log's topic id.
     pub fn of(log_has_loss: bool, copy_has_loss: bool, is_of_log: bool, is_in_other_dir: bool) -> Self {
         match (log_has_loss, is_of_log && is_in_other_dir && !copy_has_loss) {
             (true, _) => Self::KeepAsStray,

@@ -1,16 +1,26 @@
 //! The state machine of one replica of a partition: its role, its appends, and its watermarks.
 //!
-//! [`Partition`] receives each [`Event`] and append, and returns the work for the driver as [`Effects`]. The
-//! submodules add the rules for special situations:
+//! [`Partition`] corresponds to Kafka's class of that name, but does no I/O. The *driver*
+//! (`ottla-replica-manager`) owns the log, reports what happens, and performs the returned [`Effects`]:
 //!
-//! - `comparison`: finding where a follower's log diverges from the leader's.
-//! - `restart`: a replica that has crashed or lost records.
-//! - `remote`: a log whose older records are in remote storage.
-//! - `pending_leader`: a pending leader, which compares its log with remote storage before it serves clients.
-//! - `mirrored`, `cutover`: a mirrored partition, and its cutover.
+//! - A leader's append is checked with [`Partition::admit`], written by the driver, and then reported with
+//!   [`Partition::on_appended`]. A follower reports its appends with [`Partition::on_replicated`].
+//! - Everything else, such as an election or a follower's fetch, is an [`Event`] for [`Partition::on`].
+//! - A truncation takes two steps: an effect requests it, and the offsets here change only when an event
+//!   confirms it.
 //!
-//! A log has a *gap* ([`Partition::gap`]) if it was salvaged, that is, opened although it lacks records
-//! before its end.
+//! This file has the normal operation, and calls into submodules for special situations:
+//!
+//! - `comparison` finds where a follower's log diverges from the leader's.
+//! - `restart` handles a replica that has crashed, or that has a *loss*: it lacks records that it had synced
+//!   to disk. Such a replica may have to *resync*, that is, discard its log and replicate it again. If an
+//!   operator instead accepts the loss, the log is *salvaged*: empty batches replace the missing records, and
+//!   the first such offset is the log's *gap* ([`Partition::gap`]).
+//! - `remote` handles a log whose older records are only in remote storage.
+//! - `pending_leader` handles an elected replica that must compare its log with remote storage before it
+//!   serves clients.
+//! - `mirrored` handles a read-only partition whose leader copies the batches, with their leader epochs, from
+//!   a source cluster. `cutover` handles the step that ends this mirroring and makes the partition writable.
 
 use ottla_types::{
     LeaderEpoch, Millis, NO_LEADER, NO_PRODUCER_ID, NodeId, Offset, ProducerEpoch, ProducerId,
@@ -59,10 +69,11 @@ pub struct Partition {
     verifications: OnDemand<Verifications>,
     /// True from a crash of the broker, or an unclean election, until the replica has caught up or leads.
     unclean: bool,
-    /// True if the replica has caught up, has started from a remote prefix that its leader chose, or has led
-    /// since it was opened.
+    /// True once the log is known to be up to date since it was opened: the replica has caught up, has led,
+    /// or has skipped to the end of the remote records as its leader told it to.
     has_caught_up: bool,
-    /// True while the disk may still record a loss that this replica has already recovered from.
+    /// True while the disk may still record a loss that this replica has already recovered from. A leader
+    /// with followers commits nothing meanwhile, because a restart would bring the loss back.
     awaits_store: bool,
     /// A follower's records before this offset [match those of its leader](Self::matches_leader).
     matched_end: Offset,
@@ -135,8 +146,9 @@ impl Partition {
         }
         let placed = BatchInfo { base_offset: self.log_end, ..*batch };
         let decision = self.producers.get().check(&placed, origin).or_else(|refusal| {
-            // A refused batch may be the retry of one from an earlier leader epoch. After a truncation,
-            // however, the log may no longer contain that batch.
+            // The producer table keeps only the last five batches of a producer, so a refused batch may still
+            // be the retry of an older one, from an earlier leader epoch. It then counts as a duplicate,
+            // unless a truncation may have removed that batch from the log.
             if leader.has_truncated {
                 return Err(refusal);
             }
@@ -359,7 +371,8 @@ impl Partition {
             // A mirrored partition must be a prefix of its source, from which the records after the gap are
             // fetched again.
             Some(gap) if self.must_be_prefix() => self.truncate_diverged(gap, out),
-            // Followers may still have the lost records, and need a new epoch to notice the divergence.
+            // Followers may still have the records that this log has lost. Giving all batches from the gap on
+            // this leader's epoch makes the followers notice the divergence there.
             Some(gap) if !self.followers().is_empty() => out.rewrite_epoch_from = Some(gap),
             _ => self.mark_caught_up(out),
         }

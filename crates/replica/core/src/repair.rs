@@ -1,12 +1,34 @@
 //! The state machine that repairs a replica with corrupt batches (docs/adr/0027).
 //!
-//! The replica first tries to overwrite the corrupt batches with copies from other replicas. That is
-//! impossible if their bytes differ, as in compacted logs. The replica then verifies that the leader's whole
-//! log is intact, and only after that resyncs from it. A failed attempt is retried with a backoff.
+//! The replica manager (the *driver*) creates a [`Repair`] when it finds corruption, and performs each
+//! [`Step`] that [`Repair::next`] returns. The replica first tries to overwrite the corrupt batches with
+//! copies from other replicas. That is impossible if their bytes differ, as in compacted logs. It must then
+//! *resync*: discard its log and replicate it again from the leader. Because its other records may be the
+//! last intact copy, it first reads the whole log of that *source* to verify it.
 //!
-//! To hand over leadership, and during a resync, the replica makes itself *ineligible*
+//! To give up leadership, and during a resync, the replica makes itself *ineligible*
 //! ([`Repair::must_leave_isr`]): it tells the controller that its log is offline, which removes it from the
-//! ISR and prevents its election.
+//! ISR and prevents its election. The request has taken effect once the metadata shows it
+//! ([`ReplicaStatus::is_ineligible`]).
+//!
+//! A repair passes through these stages:
+//!
+//! 1. `Found`: a leader that another replica can replace continues with `Resigning`, any other replica with
+//!    `Copying`.
+//! 2. `Resigning`: the leader has asked to become ineligible. It waits for the metadata, and then copies as
+//!    in the next stage.
+//! 3. `Copying`: copies the batches. Success leads to `Done`, and differing bytes to `Unrepairable`.
+//! 4. `Unrepairable`: verifies the possible sources in turn. A healthy one leads to `BecomingIneligible`, or
+//!    directly to `Leaving` if the replica has already asked to become ineligible.
+//! 5. `BecomingIneligible`: lasts for one step, and checks that the metadata does not still show the replica
+//!    as ineligible from an earlier attempt, which would be mistaken for the confirmation.
+//! 6. `Leaving`: waits until the metadata shows the replica as ineligible. If the verified source leads and
+//!    enough replicas remain in sync, the resync begins. If another broker leads, its log is verified first.
+//! 7. `Resyncing`: waits until the replica has caught up.
+//! 8. `Done`: the replica becomes eligible again.
+//!
+//! If there is no copy, no healthy source, or a wait times out, the attempt fails: the replica becomes
+//! eligible again, and returns to `Copying` after a backoff.
 
 mod source;
 
@@ -16,12 +38,12 @@ use ottla_types::{Backoff, Millis, NO_LEADER, NodeId};
 
 pub use source::{SourceResponse, SourceVerification, is_candidate, sources};
 
-/// Longest wait in ms for the controller to make the replica ineligible. The repair then continues without
-/// that.
+/// Longest wait in ms for the controller to make the replica ineligible. After that, a resigning leader
+/// copies the batches anyway, whereas an attempt to resync fails.
 const CONTROLLER_MS: i64 = 5_000;
 
-/// Longest wait in ms for another ineligible replica to become eligible again. After that, this replica does
-/// so itself.
+/// Longest wait in ms for another ineligible replica to rejoin the ISR. After that, this replica's attempt
+/// fails, which makes it eligible again.
 const OTHER_REPLICA_WAIT_MS: i64 = 2_000;
 
 /// Interval in ms at which the metadata is polled.
@@ -46,7 +68,9 @@ pub struct ReplicaStatus<'a> {
     pub min_isr: usize,
     /// True if the metadata shows that the replica has made itself ineligible.
     pub is_ineligible: bool,
-    /// True if the replica has a [`LogLoss`](ottla_storage_core::recovery::LogLoss).
+    /// True if the replica lacks records that it had synced to disk
+    /// ([`LogLoss`](ottla_storage_core::recovery::LogLoss)). This also holds during a resync, until it has
+    /// caught up.
     pub has_loss: bool,
     /// True if the log still has known corruption. Deleting records can remove it.
     pub has_corruption: bool,
@@ -77,7 +101,8 @@ impl<'a> ReplicaStatus<'a> {
         self.leader != NO_LEADER && self.others().count() >= needed
     }
 
-    /// True if the partition has a leader, and this replica is the first of several that are not in sync.
+    /// True if the partition has a leader, and this replica comes first in the assignment among several that
+    /// are not in sync. This breaks the tie when two corrupt replicas want to resync at once.
     fn has_precedence(&self) -> bool {
         let mut absent = self.replicas.iter().filter(|node| !self.isr.contains(node));
         self.leader != NO_LEADER && absent.next() == Some(&self.node) && absent.next().is_some()
@@ -192,8 +217,8 @@ impl Repair {
                 Some(source) if self.must_leave_isr || !status.is_ineligible => Step::VerifySource(source),
                 _ => self.fail(now),
             },
-            // The metadata reflects an earlier attempt, and the request to become eligible again may still be
-            // in flight.
+            // It is too early for the controller to have processed this attempt's request, so the metadata
+            // reflects an earlier attempt, whose request to become eligible again may still be in flight.
             Stage::BecomingIneligible(_) if status.is_ineligible => self.fail(now),
             Stage::BecomingIneligible(source) => {
                 self.stage = Stage::Leaving(source, now);
@@ -220,8 +245,9 @@ impl Repair {
                 self.stage = Stage::Resyncing;
                 Step::Resync
             }
-            // Two corrupt replicas have left the ISR, and too few remain. If both rejoined, every later
-            // attempt would end the same way, so the first one waits for the other.
+            // Two corrupt replicas have left the ISR, and too few remain for either to resync. If both
+            // rejoined, every later attempt would end the same way, so the first one stays out and waits for
+            // the other to rejoin.
             Stage::Leaving(..) if self.has_failed() && status.has_precedence() && !status.can_spare() => {
                 let until = *self.other_replica_deadline.get_or_insert(now.plus(OTHER_REPLICA_WAIT_MS));
                 self.reverify_at = now;
@@ -244,8 +270,9 @@ impl Repair {
         status.leader == status.node && (status.can_spare() || (self.has_failed() && has_successor))
     }
 
-    /// Restarts the timeout whenever the leader changes, so that each new leader has the full time to hand
-    /// over. If a corrupt replica became eligible earlier, it could be elected again before any healthy one.
+    /// Restarts the timeout of `Leaving` whenever the leader changes, because the new leader may be corrupt
+    /// too, and needs time to resign. If this replica gave up and became eligible earlier, it could be
+    /// elected again before any healthy one.
     fn watch_leader(&mut self, now: Millis, status: &ReplicaStatus<'_>) {
         let last = std::mem::replace(&mut self.last_leader, status.is_ineligible.then_some(status.leader));
         if let Stage::Leaving(_, since) = &mut self.stage

@@ -1,7 +1,19 @@
 //! The leader's view of its followers and of the ISR (KIP-497, KIP-841, KIP-903, KIP-966).
 //!
-//! [`Leader`] tracks the fetches of each follower, computes the offset up to which records are replicated,
-//! and proposes ISR changes to the controller, one at a time.
+//! A `Partition` has a [`Leader`] for each *term*, that is, each leader epoch in which it leads. It tracks
+//! the fetches of each follower, and computes the offset up to which records are replicated. It proposes to
+//! the controller (with AlterPartition) to add a follower that has caught up to the ISR, or to remove one
+//! that lags. Only one proposal is *pending* at a time, and until it is resolved, the members of both the old
+//! and the new ISR count as in sync.
+//!
+//! Unlike in Kafka, a reassignment removes the old replicas only after the leader has confirmed that its own
+//! log is safe, because they may have the last good copy of a record:
+//!
+//! 1. If the term has `awaits_scrub`, the leader first *scrubs* its log, which verifies all checksums
+//!    ([`ScrubState`]).
+//! 2. It sets `awaited_sync` to its log end, and proposes the unchanged ISR. The replica manager syncs the
+//!    log to disk before it sends that proposal.
+//! 3. The controller takes the proposal as the confirmation, and completes the reassignment.
 
 mod messages;
 
@@ -30,7 +42,8 @@ pub struct RemoteReplica {
     broker_epoch: Option<i64>,
     last_fetch: Millis,
     leader_end_at_last_fetch: Offset,
-    /// True for one of [`LeaderTerm::catching_up_replicas`], until it joins the ISR.
+    /// True if a reassignment is adding this replica, until it joins the ISR. See
+    /// [`LeaderTerm::catching_up_replicas`].
     pub(crate) is_newcomer: bool,
 }
 
@@ -86,7 +99,7 @@ impl RemoteReplica {
     }
 }
 
-/// The progress of [`LeaderTerm::awaits_scrub`].
+/// The progress of the scrub that a reassignment waits for. See [`LeaderTerm::awaits_scrub`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ScrubState {
     NotNeeded,
@@ -101,13 +114,15 @@ pub(crate) struct Leader {
     pub(crate) partition_epoch: i32,
     pub(crate) isr: Vec<NodeId>,
     pub(crate) followers: Vec<RemoteReplica>,
-    /// See [`LeaderTerm::ineligible`].
+    /// Followers that have asked the controller to keep them out of the ISR, for example during a repair.
+    /// Their fetches are ignored.
     ineligible: Box<[NodeId]>,
     /// First offset of this term. A follower must reach it before it can join the ISR.
     pub(crate) term_start: Offset,
     /// True if all batches of this term come from another cluster, with the epochs of that cluster.
     pub(crate) is_mirror: bool,
-    /// True if the log was truncated in this term. Only the leader of a mirrored partition does that.
+    /// True if the log was truncated in this term. Only the leader of a partition that is mirrored from
+    /// another cluster does that.
     pub(crate) has_truncated: bool,
     /// For each producer that has written in this term, its last batches from earlier terms.
     ///
@@ -115,13 +130,14 @@ pub(crate) struct Leader {
     /// at a paused former leader, a client can send any number of later batches to this one, and may then
     /// retry batches that are older than the last five, which must still be recognized as duplicates.
     pub(crate) earlier_term_batches: OnDemand<ProducerTable>,
-    /// End of the mirrored batches, as long as their producers still need the abort markers of a cutover.
-    /// Otherwise it is 0.
+    /// After the mirroring has ended, the leader must write abort markers for the source cluster's producers
+    /// before clients may write. Until it has done so, this is the end of the mirrored batches. Otherwise it
+    /// is 0.
     pub(crate) unmarked_end: Offset,
     /// The pending proposal. Until the controller answers, the replicas of both sets count as in sync.
     pending: Option<Box<IsrProposal>>,
-    /// The offset up to which the log must be synced while [`LeaderTerm::awaits_sync`] holds. Later records
-    /// are acknowledged as if the leader were the only replica.
+    /// The offset up to which the log must be synced to disk while [`LeaderTerm::awaits_sync`] holds. Later
+    /// records are synced before they are acknowledged, as if the leader were the only replica.
     pub(crate) awaited_sync: Option<Offset>,
     pub(crate) scrub: ScrubState,
     brokers: Brokers,
@@ -410,7 +426,8 @@ impl Leader {
                 let newer = leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch;
                 if keeps_all && newer {
                     if proposal.isr == self.isr {
-                        // The controller keeps all replicas, so another report would change nothing.
+                        // The proposal only confirmed the sync, and the controller has answered it without
+                        // removing a replica, so repeating it would change nothing.
                         self.awaited_sync = None;
                     }
                     self.partition_epoch = partition_epoch;

@@ -93,22 +93,27 @@ impl PartitionView {
         self.is_leader && !self.leads_mirror && from < self.log_end && self.epoch_start == self.log_end
     }
 
-    /// True if a Fetch that repairs another replica's corrupt batch at `from` may be served from unconfirmed
-    /// data: from a log whose files contradict their checkpoint, from the old log that a resync has kept, or
-    /// from above the high watermark.
+    /// True if a Fetch that repairs another replica's corrupt batch at `from` may be served from data that is
+    /// not known to be committed: from segment files that contradict their checkpoint, from the old log that
+    /// was set aside when this replica began to replicate the partition again, or from above the high
+    /// watermark.
     ///
-    /// This applies to followers even without a loss. A loss ends once the replica reaches the leader's high
-    /// watermark, so the old files can outlast it, and a follower that is stuck at the leader's corruption
-    /// never learns a high watermark that covers its last batches.
+    /// This applies to a leader only if it has lost records, but to every follower, for two reasons.
+    /// `has_loss` is cleared once a follower reaches the leader's high watermark, while its old files may
+    /// still exist. And a follower whose fetches fail at the leader's corrupt batch never learns a high
+    /// watermark that covers its last batches.
     pub fn may_have_unconfirmed(&self, from: Offset) -> bool {
         from >= self.high_watermark && (self.has_loss || !self.is_leader)
     }
 
-    /// True if the replica discards its remote records at once. `has_consent` is true if the topic's settings
-    /// disable tiering and allow the deletion.
+    /// True if the replica must now discard the records that are only in remote storage, by advancing its log
+    /// start to the local log start. `has_consent` is true if the topic's settings disable tiering and allow
+    /// the deletion, `was_tiered` if the previous settings enabled tiering, and `has_store` if the broker has
+    /// an object store.
     ///
-    /// If the previous settings were not tiered either, they may come from outdated metadata. A broker with
-    /// an object store then advances the log start only after it has ruled that out.
+    /// If the replica has not seen tiering being switched off, the settings may come from outdated metadata,
+    /// from before the topic was tiered. A broker with an object store then advances the log start only
+    /// later, after it has ruled that out.
     pub fn drops_remote(&self, has_consent: bool, was_tiered: bool, has_store: bool) -> bool {
         self.log_start < self.local_start && has_consent && (was_tiered || !has_store)
     }

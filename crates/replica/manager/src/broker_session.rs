@@ -1,5 +1,18 @@
-//! Shares this broker's session state and connectivity with all components that depend on it.
-//! `ottla-membership` updates it.
+//! Tells the rest of the broker whether it is still in contact with its cluster.
+//!
+//! A broker that is isolated from the controller may have been replaced as a leader without knowing it. The
+//! state machine [`Connectivity`] detects this from heartbeat responses and from probes of other brokers,
+//! which `ottla-membership` feeds into it. [`SharedConnectivity`] puts it behind a lock, and answers three
+//! questions:
+//!
+//! - `has_session`: has the controller accepted a heartbeat within the session timeout? Jobs that only one
+//!   node may run stop otherwise.
+//! - `awaits_metadata`: is metadata with other leaders probably on its way? Appends with `acks=1` are then
+//!   refused, because they would be lost.
+//! - `is_self_fenced`: has the broker concluded that the cluster continues without it? It then closes client
+//!   connections, so that the clients go elsewhere.
+//!
+//! The last two are asked for client requests, so the values that they need are copied into atomics.
 
 use std::sync::{
     Arc,
@@ -54,7 +67,9 @@ impl SharedConnectivity {
         self.registry.clock.ticks()
     }
 
-    /// Returns the report for the next heartbeat.
+    /// Returns the report about unreachable brokers for the next heartbeat. If the controller considers
+    /// moving leadership away from this broker, the report also lists the topics that could lose records by
+    /// that: those with `acks=1` or `acks=0` records above the high watermark.
     pub fn report(&self) -> ReachabilityReport {
         let mut report = self.state.lock().report();
         if let Some(topics) = &mut report.unreplicated {

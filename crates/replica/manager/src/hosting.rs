@@ -1,9 +1,31 @@
 //! Brings this broker's replicas in line with the metadata image: creates and removes them, and changes their
 //! roles and settings.
 //!
-//! This is the work of `ReplicaManager.applyDelta` in Kafka. `create` and `remove` add and delete replicas,
-//! and `parallel_create` speeds up the creation of large topics. `lead` makes an elected replica the leader,
-//! and `alter_dir` validates and starts a move to another log dir.
+//! This is the work of `ReplicaManager.applyDelta` in Kafka. For each new image, [`Hosting::apply`] does the
+//! following:
+//!
+//! 1. It stores the image in the *registry*, where requests look up replicas and metadata.
+//! 2. It removes the replicas that no longer belong here (`remove`).
+//! 3. It creates the missing replicas (`create`, `parallel_create`), and makes each changed one a leader
+//!    (`lead`) or a follower.
+//! 4. It applies changed broker registrations and topic configurations.
+//! 5. It increments the registry's *generation*, which makes fetch sessions check all their partitions, and
+//!    passes the collected [`PendingChanges`] to the fetchers and other components.
+//!
+//! The first image also claims the logs that were loaded at startup. Those that it does not assign to this
+//! broker become *stray* directories, which are renamed and left to the operator. Replicas whose disk hangs
+//! (`is_stuck`) are skipped, and [`Hosting::resume`] updates them later. `alter_dir` starts moves between log
+//! directories.
+//!
+//! Three states of a replica need special care here:
+//!
+//! - It has a *loss* if it lacks records that it had synced to disk. If its files contradict their
+//!   checkpoint, its log is *closed*: an empty log is used in its place. An unclean election *salvages* such
+//!   a log, which opens it without the missing records.
+//! - It is *ineligible* while the broker reports it to the controller as offline, to keep it out of the ISR
+//!   and prevent its election.
+//! - It is a *pending leader* if it is elected, but must compare its log with remote storage before it serves
+//!   clients.
 
 mod alter_dir;
 mod create;
@@ -45,8 +67,8 @@ struct PendingChanges {
     leaderless: Vec<TopicPartitionId>,
     /// Replicated partitions that this broker leads after an unclean election.
     unclean: Vec<TopicPartition>,
-    /// Leaders that commit nothing, because the RocksDB store has refused to persist the state of their
-    /// election.
+    /// Leaders that commit nothing for now, because a write that must follow their election has failed, as on
+    /// a full disk. See `store_retry`.
     unstored: Vec<Arc<Replica>>,
     /// Pending leaders: elected replicas that may be behind remote storage.
     pending_leaders: Vec<PendingLeader>,
@@ -79,7 +101,9 @@ pub(crate) struct Hosting {
     /// Number of replicas that were found with lost records.
     losses: Arc<Counter>,
     pub(crate) new_pending_leaders: Arc<NewPendingLeaders>,
-    /// Topics that were not tiered at startup, although remote storage has a description of them.
+    /// Topics that the metadata did not show as tiered at startup, although remote storage has a description
+    /// of them. The metadata may be outdated, so their replicas are compared with remote storage before they
+    /// lead.
     pub(crate) untiered_with_remote_data: BTreeSet<TopicId>,
     /// True until the first image is applied.
     is_first_image: bool,
@@ -182,7 +206,8 @@ impl Hosting {
                 first.name
             );
         }
-        // An earlier retry may have missed a new replica, which was not in the registry yet.
+        // Request the retry only now that the replicas are in the registry, because a retry that ran earlier
+        // would not have found a new one.
         unstored.iter().for_each(|replica| replica.location().dir.store_retry.retry_unless(false));
         proposing.into_iter().for_each(|id| self.components.alter_partition.propose(id));
         self.components.leaderless.add(leaderless);
@@ -261,8 +286,9 @@ impl Hosting {
         self.components.registry.replace(hosted);
         // Report the corruption that was found at startup, while the producer state was rebuilt.
         loaded.iter().for_each(|replica| replica.report_corruption());
-        // A replica that was elected at once has cleared its loss before it was in the registry, so that
-        // change is reported again.
+        // The scrubber thread updates the eligibility of replicas with a loss, and looks them up in the
+        // registry. It is therefore notified only now, also of a replica whose election has already cleared
+        // its loss.
         for replica in self.changes.incomplete.drain(..) {
             replica.location().dir.loss_changed(replica.id());
         }
@@ -381,8 +407,9 @@ impl Hosting {
         }
         let has_new_role =
             (leads, assigned.leader, leader_epoch) != (before.is_leader, before.leader, before.leader_epoch);
-        // The fetcher of an idle partition does not notice that its directory has failed, and its fetches
-        // would bring the replica back into the ISR.
+        // A replica in a failed directory is also passed to the fetchers again, because the fetcher of an
+        // idle partition does not notice the failure, and its fetches would bring the replica back into the
+        // ISR.
         if has_new_role || replica.location().dir.is_offline() {
             let leader = if leads { NO_LEADER } else { assigned.leader };
             self.changes.following.push((Arc::clone(replica), FollowedLeader { leader, leader_epoch }));

@@ -9,7 +9,8 @@ use ottla_types::NodeId;
 /// Options of the replica manager.
 #[derive(Clone, Debug)]
 pub struct ReplicaOptions {
-    /// The configuration that the broker starts with. Later ones come with the images.
+    /// The configuration that the broker starts with. After dynamic config changes, the new configuration is
+    /// passed to the replica manager along with the metadata image.
     pub config: Arc<BrokerConfig>,
     /// Counters of the node.
     pub metrics: Arc<Metrics>,

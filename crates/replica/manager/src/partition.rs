@@ -5,7 +5,20 @@
 //!
 //! The replication logic itself is in [`Partition`], the core, which does no I/O. After each change, the
 //! replica publishes a view ([`PartitionView`]), which is a copy of the offsets and the leader that requests
-//! can read without the state lock.
+//! can read without the state lock. `with` runs a closure under the replica's locks in order to change the
+//! state, and `peek` runs one that only reads it.
+//!
+//! Some fields handle failures in ways that Kafka does not:
+//!
+//! - A *repair* replaces corrupt batches with copies from other replicas. If that is impossible, the replica
+//!   *resyncs*: it discards its log and replicates it again from the leader.
+//! - An *ineligible* replica has told the controller that its log is offline, which removes it from the ISR
+//!   and prevents its election. [`IneligibleReason`] lists the causes.
+//! - A disk is *stalled* once a write has taken over a second, and *hangs* once an operation has exceeded
+//!   `ottla.log.dir.hang.timeout.ms`. The `_unless` variants of `with` and `peek` then stop waiting for the
+//!   locks.
+//!
+//! "Sync" as a noun or verb means fsync here, and is unrelated to being in the ISR.
 //!
 //! | File | Job |
 //! |---|---|
@@ -470,7 +483,7 @@ impl Replica {
         broker_epoch: i64,
         names_epoch: bool,
     ) -> Result<(), ErrorCode> {
-        // The follower's request has other partitions, which must not wait for this disk.
+        // One Fetch request covers many partitions, and the others must not wait for this replica's disk.
         let check = |state: &ReplicaState| state.partition.check_follower(broker, broker_epoch, names_epoch);
         self.peek_unless(DiskState::Stalled, check).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }

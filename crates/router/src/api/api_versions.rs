@@ -24,7 +24,8 @@ use ottla_types::{ErrorCode, NodeId};
 
 use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, SupportedApi, text::wire};
 
-/// Maximum size in bytes of the padding in another broker's probe that the response echoes (ADR 0048).
+/// Brokers test their connectivity with ApiVersions requests that carry padding in a tagged field. The
+/// response echoes padding of up to this many bytes (ADR 0048).
 const MAX_PADDING: usize = 16 << 10;
 
 pub(crate) struct ApiVersions {

@@ -42,6 +42,8 @@ impl Handler for BrokerHeartbeat {
         let id = request.broker_id.0;
         let epoch = request.broker_epoch;
         let from = ctx.peer.ip();
+        // The controller remembers this connection, so that it can detect a killed broker when the connection
+        // closes. Behind a proxy, a closed connection proves nothing.
         self.connections.heartbeat(ctx.connection, id, epoch);
         if ctx.client.is_proxied() {
             self.connections.record_proxy(ctx.peer.ip());

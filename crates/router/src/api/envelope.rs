@@ -4,6 +4,15 @@
 //! address. The controller handles the inner request as if the client had sent it directly. Only requests
 //! that Kafka forwards are allowed. If the inner response contains NOT_CONTROLLER, the envelope's response
 //! gets that error too, so that the broker looks for the active controller.
+//!
+//! An envelope can name any principal, and requiring ClusterAction is no protection if there is no authorizer
+//! or if it allows everyone by default. Ottla therefore trusts the named principal only in these cases (ADR
+//! 0071):
+//!
+//! - An ACL or `super.users` explicitly grants ClusterAction to the sender.
+//! - The envelope is signed, in a tagged field, with a key that only readers of the metadata log know.
+//!   Ottla's brokers sign all their envelopes.
+//! - The cluster has an unfenced Apache Kafka broker, because those do not sign.
 
 use std::{net::IpAddr, ops::RangeInclusive, sync::Arc};
 
@@ -89,6 +98,8 @@ impl Envelope {
         let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
         let address = address(&request.client_host_address).ok_or(ErrorCode::INVALID_REQUEST)?;
         if self.is_from_node(ctx, request) {
+            // The broker itself may have received the request from a console, on behalf of the user. `relays`
+            // lists all these intermediate senders.
             let console =
                 request.unknown_tagged_fields.get(&RelaySender::TAG).cloned().and_then(RelaySender::decode);
             let relays = console.into_iter().chain([ctx.as_relay()]).collect();
@@ -100,9 +111,9 @@ impl Envelope {
                 ..ctx.clone()
             });
         }
-        // The sender may be an older broker that does not sign envelopes. Accept them only for its own
-        // principal and without an authorizer, so that its clients get neither its delegation tokens nor the
-        // ACLs of its host.
+        // The sender may be an older Ottla broker that does not sign. Without an authorizer, an envelope that
+        // names the sender's own principal gains nothing, so it runs as the sender's own request. Doing that
+        // for other principals would give the broker's clients its delegation tokens or its permissions.
         if principal == ctx.principal && ctx.authorizer.is_none() {
             return Ok(ctx.clone());
         }

@@ -30,6 +30,16 @@
 //! the request. Unless other partitions have records, the request waits for the downloads for up to
 //! `remote.fetch.max.wait.ms` or `max_wait_ms`, whichever is longer. A follower gets
 //! OFFSET_MOVED_TO_TIERED_STORAGE instead.
+//!
+//! A request is handled in these steps:
+//!
+//! 1. `request` extracts the parameters and the partitions.
+//! 2. The fetch session, if there is one, selects the partitions to read. Replicas report their changes to
+//!    the session, so it can leave out those that have nothing new.
+//! 3. `read` reads the partitions that the client is authorized for, and decides whether the result is
+//!    enough.
+//! 4. If it is not, the request waits for new records, and then repeats the read.
+//! 5. `build_reply` charges the quota, updates the session and builds the response, which `reply` encodes.
 
 mod build_reply;
 #[cfg(test)]
@@ -125,8 +135,8 @@ struct FetchParams {
     listener: Arc<str>,
     session: SessionRequest,
     mode: Mode,
-    /// True if the sender is a broker that is repairing its replica. It reads like a consumer, but is
-    /// authorized like a follower.
+    /// True if the sender is a broker that fetches copies of batches which are corrupt in its own replica. It
+    /// reads like a consumer, but is authorized like a follower.
     is_repair: bool,
     /// False for the first read of the request, and true for the reads after a wait.
     has_waited: bool,
@@ -189,8 +199,8 @@ fn delayed_reply(pause: Duration, reply: FetchReply) -> Reply<FetchReply> {
         tokio::time::sleep(pause).await;
         reply
     });
-    // The request memory budget does not count the records, so allow only one delayed response per
-    // connection.
+    // The memory budget for requests does not count the records of a delayed response, so allow only one such
+    // response per connection.
     throttled.holding(partitions * size_of::<PartitionReply>()).before_next_request()
 }
 
@@ -249,8 +259,8 @@ impl Fetch {
                 Err(code) => FetchReply::refused(code),
             }
         });
-        // The request memory budget counts only the small request and not its session, so allow only one such
-        // wait per connection.
+        // A waiting request holds memory in proportion to its session, but the memory budget counts only the
+        // small incremental request. With a large session, allow only one waiting request per connection.
         if has_large_session {
             reply.holding(held_bytes).before_next_request()
         } else {

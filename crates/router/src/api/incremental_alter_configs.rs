@@ -148,6 +148,7 @@ where
 impl ControllerRequest for IncrementalAlterConfigsRequest {
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<IncrementalAlterConfigsResponse> {
         let refused = take_refused(&mut self.resources, |it| {
+            // Ottla's nodes also use this API to store their internal state, which clients may not change.
             if writes_state(it) {
                 return ctx.check(Operation::ClusterAction, Resource::CLUSTER).map_err(denied);
             }

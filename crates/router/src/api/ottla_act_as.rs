@@ -1,8 +1,14 @@
 //! OttlaActAs: lets a node's console switch its connection to the identity of a console user (ADR 0034). This
 //! is a private API.
 //!
-//! From then on, ACLs, quotas and the audit log treat the connection as a client of that user. Only nodes may
-//! send the request, and the audit log also records the sending node (ADR 0065).
+//! The console is Ottla's web UI. It runs inside a node, and reaches brokers as a Kafka client with that
+//! node's credentials, but a user must get only their own permissions. The console therefore sends this
+//! request with the user's principal and the browser's address. From then on, ACLs, quotas and the audit log
+//! treat the connection as a client of that user, and the audit log also records the sending node (ADR 0065).
+//! A connection can switch only once.
+//!
+//! Only nodes may send the request. A principal does not show whether the sender is a node, so the request
+//! carries a signature whose key only readers of the metadata log know (`relay::is_from_node`).
 
 use std::{net::SocketAddr, ops::RangeInclusive, sync::Arc};
 

@@ -1,5 +1,10 @@
-//! OttlaRaft: delivers Raft messages from other controllers. This is a private API, which Kafka does not
-//! send.
+//! OttlaRaft: receives the Raft messages that another controller of the metadata quorum sends to this one.
+//! This is a private API, which Kafka does not send.
+//!
+//! The handler checks the cluster id and the node ids, and passes the messages on to this node's Raft
+//! implementation ([`Quorum`]). Each controller sends its messages over its own outgoing connections, so the
+//! response normally contains none. The exception is a follower to which the leader cannot connect: it polls
+//! with this request, and the leader returns its pending messages in the response (ADR 0056).
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -87,6 +92,8 @@ impl Handler for OttlaRaft {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
+        // Once nodes connect through a proxy, the controller can no longer treat a closed connection as the
+        // exit of a broker, because the proxy may have restarted instead.
         if ctx.client.is_proxied() {
             self.connections.record_proxy(ctx.peer.ip());
         }
@@ -105,6 +112,8 @@ impl Handler for OttlaRaft {
                 );
                 code = ErrorCode::INVALID_VOTER_KEY;
             } else {
+                // If the request is a follower's poll, this adds the leader's pending messages to the
+                // response.
                 self.sender.on_request_accepted(&request, &mut response);
             }
         }

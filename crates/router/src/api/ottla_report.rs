@@ -1,8 +1,22 @@
-//! OttlaReport: returns information for the diagnosis and the console that Kafka's APIs do not expose (ADR
-//! 0034 and 0067). This is a private API.
+//! OttlaReport: returns the state of this node that Kafka's APIs do not expose, such as its load, its disks
+//! and the lag of its groups (ADR 0034 and 0067). This is a private API, which Ottla's web console and
+//! diagnostic commands such as `ottla cluster status` use.
 //!
-//! Each part of the report requires the same permission as the Kafka request that reveals the most similar
-//! information.
+//! The request selects sections of the [`Report`] with the bit flags in `parts`, and may name a single group.
+//! It may also contain *probes*, each of which asks a partition's leader about the log at a group's offset. A
+//! [`Reporter`] collects the data, and this file decides what the client may see of it. Each piece of
+//! information requires the same permission as the Kafka request that reveals the most similar one:
+//!
+//! 1. Before the report is collected, the sections that need a permission on the cluster which the client
+//!    lacks are removed from the request ([`denied_parts`]), and probes of topics that it may not describe
+//!    are blanked ([`parse_probes`]).
+//! 2. Afterwards, the topics, groups and producer ids that the client may not see are removed, along with the
+//!    values that were computed from them ([`hide`], [`hide_producers`]). The `hides_*` fields tell the
+//!    client that a list is incomplete.
+//! 3. The report is sent as JSON.
+//!
+//! In a report, `queues` are the share partitions that this broker leads, `states` summarize the health of
+//! each topic, and `decisions` are the latest lines of the controller's audit log.
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
@@ -24,8 +38,7 @@ use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, IntoFrame, Reply, RequestContext, Throttled};
 
-/// A report with at least this many probes counts as large. A [`Probe`] queries a partition's leader about
-/// the log at a group's offset.
+/// A report with at least this many probes counts as large.
 const MANY_PROBES: usize = 500;
 
 /// Collects the requested parts of this node's report.
@@ -33,7 +46,8 @@ pub type Reporter = Arc<dyn Fn(OttlaReportRequest, Vec<Probe>) -> BoxFuture<'sta
 
 pub(crate) struct OttlaReport {
     reporter: Reporter,
-    /// Collects and encodes the large reports, which take megabytes (ADR 0071).
+    /// The one thread that collects and encodes all large reports. They take megabytes, and on different
+    /// threads each would leave its memory in another arena of the allocator (ADR 0071).
     thread: Arc<TaskThread>,
 }
 
@@ -184,7 +198,8 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     report.leaderless.retain(|wait| sees_topic(&wait.topic));
     report.other_dead_letter_topics.retain(|topic| sees_topic(topic));
     report.open_transactions.retain(|(topic, _)| sees_topic(topic));
-    // `grows` is computed over all topics of a group, so clear it if any of them is hidden.
+    // `grows` says that a group's lag keeps growing. It is computed over all topics of the group, so clear it
+    // if any of them is hidden.
     let hidden = report.queues.extract_if(.., |share_partition| {
         !sees_group(&share_partition.group) || !sees_topic(&share_partition.topic)
     });
@@ -220,7 +235,8 @@ fn hide_states(ctx: &RequestContext, report: &mut Report) {
     }
     report.hides_topics = remove_hidden(&mut report.states, |topic| denies(Operation::Describe, &topic.name));
     for topic in &mut report.states {
-        // These two conditions reveal `min.insync.replicas`, which requires DescribeConfigs.
+        // `NeedsRack` and `BelowMinimum` reveal `min.insync.replicas`, which requires DescribeConfigs. Drop
+        // the first, and report the second as `OutOfSync`.
         if !topic.conditions.is_empty() && denies(Operation::DescribeConfigs, &topic.name) {
             report.hides_topics |= topic.conditions.remove(&PartitionCondition::NeedsRack).is_some();
             let blocked = topic.conditions.remove(&PartitionCondition::BelowMinimum).unwrap_or_default();

@@ -1,15 +1,25 @@
-//! OttlaSchemas: lets the schema registry of a node read and write `_schemas`. This is a private API.
+//! OttlaSchemas: lets Ottla's built-in schema registry read and write the topic `_schemas`. This is a private
+//! API.
 //!
-//! Every broker serves it, even one that runs no registry itself, but only on the inter-broker listener. The
-//! sender needs an explicit grant of ClusterAction on the cluster: `allow.everyone.if.no.acl.found` is not
-//! enough.
+//! Several nodes may run a registry, and they all store their schemas in partition 0 of that topic. A
+//! registry sends this request to the partition's leader, with one of these actions:
 //!
-//! An append is a compare-and-append: the batch is written only if the log ends at the offset that the sender
-//! expects, and otherwise the error is OFFSET_OUT_OF_RANGE. After REQUEST_TIMED_OUT, the batch may still be
-//! committed. Any other error guarantees that the batch is not in the log.
+//! - `Read` returns the committed batches from an offset on, and waits if there are none yet.
+//! - `FindEnd` returns the offset up to which the registry must read to have all acknowledged records.
+//! - `Append` is a compare-and-append: the batch is written only if the log ends at the offset that the
+//!   sender expects, so that a registry cannot write without having read the records of all others. Otherwise
+//!   the error is OFFSET_OUT_OF_RANGE. After REQUEST_TIMED_OUT, the batch may still be committed. Any other
+//!   error guarantees that the batch is not in the log.
+//! - `CheckGroup` goes to a group coordinator instead. It checks that the group through which Confluent
+//!   Schema Registry and Karapace elect their leader is empty, because members would mean that such a
+//!   registry is still running.
 //!
-//! An append without a batch only claims the topic for the registries, so that this broker refuses other
-//! writers.
+//! Ordinary clients must not write to the topic while registries use it, but its leader may run no registry
+//! itself. Each `Append` therefore *claims* the topic, which makes this broker refuse other writers for
+//! [`CLAIM_MS`]. An `Append` without a batch does nothing else.
+//!
+//! Every broker serves this API, but only on the inter-broker listener. The sender needs an explicit grant of
+//! ClusterAction on the cluster: `allow.everyone.if.no.acl.found` is not enough.
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
@@ -103,8 +113,9 @@ impl OttlaSchemas {
 
     /// Returns the offset up to which a registry must read to have all acknowledged records.
     fn find_end(&self, replica: &Replica) -> SchemasResult {
-        // Once its session has expired, this broker may have been replaced by a leader with newer records
-        // without knowing it.
+        // Once its session with the controller has expired, this broker may unknowingly have been replaced by
+        // a leader with newer records. That is ruled out if it commits records without any other replica
+        // (`commits_alone`), because only an unclean election could then choose another leader.
         let has_session = self.replicas.has_session();
         let view = check_position(replica, or_log_start(replica, ReadPosition::default()))?;
         if !has_session && !replica.commits_alone(view.leader_epoch) {
@@ -137,9 +148,10 @@ fn refusal(code: ErrorCode) -> OttlaSchemasResponse {
     OttlaSchemasResponse { error_code: code.0, ..OttlaSchemasResponse::default() }
 }
 
-/// Returns a response without batches.
+/// Returns a response without batches, in which `end` is above all acknowledged records.
 fn progress_response(view: &PartitionView, next: Offset) -> OttlaSchemasResponse {
-    // The previous leader may have acknowledged records beyond a new leader's high watermark.
+    // The previous leader may have acknowledged records beyond a new leader's high watermark, but they all
+    // lie before the start of the new leader's epoch.
     let end = view.high_watermark.max(view.epoch_start);
     OttlaSchemasResponse { end, next, ..OttlaSchemasResponse::default() }
 }

@@ -6,9 +6,9 @@
 //! - -1: after every in-sync replica has the batch. If this broker is the only in-sync replica, the batch
 //!   must be synced to disk, too. After `timeout_ms`, the response is REQUEST_TIMED_OUT.
 //!
-//! Other values get INVALID_REQUIRED_ACKS. All batches are appended before the handler returns, so the log
-//! preserves the order of a connection's requests. A duplicate of one of the producer's last five batches is
-//! not appended again, and the response has the offsets of the original.
+//! Other values get INVALID_REQUIRED_ACKS. Batches are normally appended before the handler returns, so the
+//! log preserves the order of a connection's requests. A duplicate of one of the producer's last five batches
+//! is not appended again, and the response has the offsets of the original.
 //!
 //! If a batch was refused, by this leader or by an earlier one, the producer's next batch arrives with a gap
 //! in its sequence numbers. It then gets the same error as the first one ([`RecentRefusals`]), so that the
@@ -19,10 +19,18 @@
 //! (KIP-467); 9 is flexible; 10 adds the current leader and its address (KIP-951); 12 adds partitions to
 //! transactions implicitly (KIP-890); 13 has topic ids (KIP-516).
 //!
-//! Before the first batch of a transaction is appended, the coordinator has to verify that the partition is
-//! part of the transaction ([`transaction`]). If it does not respond immediately, the batches are appended
-//! after the handler has returned, and the connection's next request waits for the response. The same applies
-//! to a batch with a schema that the broker does not know yet ([`schemas`]).
+//! A request goes through these steps:
+//!
+//! 1. If it has the first batch of a transaction for a partition, the transaction coordinator verifies that
+//!    the partition is part of the transaction ([`transaction`]).
+//! 2. Each batch is appended, refused or postponed ([`appending`]). It is *postponed* if it refers to a
+//!    schema that this broker does not know yet ([`schemas`]), or if its disk hangs and no other broker can
+//!    take over the partition.
+//! 3. The postponed batches are tried once more after a wait ([`postponed`]).
+//! 4. With acks=-1, the response waits for the in-sync replicas.
+//!
+//! If step 1 or 3 has to wait, the batches are appended after the handler has returned. To preserve the
+//! order, the connection's next request then waits for the response.
 
 use std::{sync::Arc, time::Duration};
 
@@ -86,10 +94,12 @@ struct Appender {
 /// The state of a request after each of its batches has been appended, refused or postponed.
 struct ProduceProgress {
     acks: i16,
-    /// The partitions that a transaction writes to for the first time.
+    /// The result of the coordinator's verification for each partition that a transaction writes to for the
+    /// first time.
     verified: VerifiedPartitions,
-    /// Lets the tail cache (the in-memory cache of each log's newest batches) count the request's buffer only
-    /// once. `None` once all batches are appended.
+    /// The buffer that holds the request. The tail cache (the in-memory cache of each log's newest batches)
+    /// keeps the whole buffer alive while it caches any batch from it, and uses this handle to count the
+    /// buffer once rather than once per batch. `None` once all batches are appended.
     frame: Option<FrameRef>,
     response: ProduceResponse,
     /// True if any batch was refused.

@@ -1,4 +1,10 @@
 //! Validates configuration changes that are sent directly to a controller, bypassing the brokers (KIP-919).
+//!
+//! Normally a broker validates a change to its own settings before it forwards it, and only the broker knows
+//! the paths of its log directories. A change that bypasses it may therefore lift the cordon of a log
+//! directory, but not add one (`check_direct_change`). [`ControllerConfigs`] wraps the controller's handlers
+//! for AlterConfigs and IncrementalAlterConfigs: it removes the resources that break this rule from the
+//! request, and adds their errors to the response.
 
 use std::{ops::RangeInclusive, sync::Arc};
 

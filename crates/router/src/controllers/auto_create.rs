@@ -23,8 +23,8 @@ use crate::RequestContext;
 const CREATION_WAIT: Duration = Duration::from_secs(5);
 
 impl ControllerForwarder {
-    /// Registers a callback that creates `__share_group_state` when the client of the share coordinators
-    /// needs it.
+    /// Gives `state_client`, through which this broker reaches the share coordinators, a callback that
+    /// creates their topic `__share_group_state`. It is called if a request finds that topic missing.
     pub fn create_topic_for(self: &Arc<Self>, state_client: &ShareStateClient) {
         // A strong reference would be a cycle, because this node's controller passes its images to that
         // client.

@@ -1,7 +1,19 @@
-//! Forwards requests of clients to the active controller, in Envelopes (KIP-590).
+//! Passes a client's request for the controller, such as CreateTopics, from a broker to the active controller
+//! (KIP-590).
 //!
-//! The broker decodes both the request and the response instead of passing bytes through, because it may
-//! serve some parts of a request itself. AlterConfigs is an example.
+//! [`Forwarded`] is the broker's handler for such an API. It hands the request to [`ActiveController`], which
+//! finds the active controller, retries after NOT_CONTROLLER, and makes each attempt in one of two ways:
+//!
+//! - `submit_local`: if this node is the active controller, the controller's handler is called directly.
+//! - `send_remote`: otherwise the request is sent in an Envelope, together with the client's principal and
+//!   address. The Envelope is signed, which proves that it comes from a node (ADR 0071).
+//!
+//! In both cases it is the controller's handler that authorizes the request. The broker decodes both the
+//! request and the response instead of passing bytes through, because it may serve some parts of a request
+//! itself, as it does for AlterConfigs.
+//!
+//! To avoid compiling the retry logic once per API, a [`TypedRequest`] is hidden behind the trait object
+//! [`AnyRequest`], and [`restore_type`] converts the response back to the type of its API.
 
 use std::{any::Any, net::IpAddr, ops::RangeInclusive, sync::Arc};
 
@@ -182,7 +194,7 @@ where
     }
 }
 
-/// A client's request.
+/// A client's request in the form that [`ActiveController`] can send and retry.
 struct ForwardedRequest {
     ctx: RequestContext,
     request: Box<dyn AnyRequest>,
@@ -220,7 +232,8 @@ impl ActiveControllerCall for ForwardedRequest {
         let senders = envelope.request_principal.iter().chain(envelope.unknown_tagged_fields.values());
         let fields = senders.chain([&envelope.request_data, &envelope.client_host_address]);
         if fields.map(Bytes::len).sum::<usize>() > self.max_bytes {
-            // Every attempt would make the controller close the connection that all clients share.
+            // The controller would react to an oversized Envelope by closing the connection, which the
+            // forwarded requests of all clients share, and it would do so again on every retry.
             return Ok(Err(ErrorCode::MESSAGE_TOO_LARGE));
         }
         let (_, response) = peer.request::<EnvelopeRequest>(0..=0, |_| envelope).await?;

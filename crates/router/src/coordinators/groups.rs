@@ -1,4 +1,8 @@
-//! Submits requests to group coordinators.
+//! Submits requests to this broker's group coordinators, and turns their results into a handler's [`Reply`].
+//!
+//! Offset commits have one more step if the cluster is backed up. A restore can set offsets only for the
+//! groups that are in the backup, and any other group might skip records. The response to a group's first
+//! commit for a topic therefore waits, for a limited time, until the backup has stored it (docs/adr/0044).
 
 use std::sync::Arc;
 
@@ -19,7 +23,8 @@ pub(crate) fn ask<Q: CoreRequest<Groups>>(
     Reply::from(coordinators.submit(group_id, request))
 }
 
-/// Like [`ask`], for a request that may create a group or a member, and therefore identifies its client.
+/// Like [`ask`], for a request that may create a group or a member. It also tells the coordinator which
+/// client is creating that state.
 pub(crate) fn ask_as_client<Q: CoreRequest<Groups>>(
     ctx: &RequestContext,
     coordinators: &Coordinators,

@@ -1,7 +1,14 @@
-//! Serves the five APIs of the share coordinator. Only brokers send these requests.
+//! Serves the five APIs with which brokers access the persistent state of share partitions at the share
+//! coordinator (KIP-932): InitializeShareGroupState, ReadShareGroupState, WriteShareGroupState,
+//! DeleteShareGroupState and ReadShareGroupStateSummary.
 //!
-//! Each partition of a request is submitted separately to the coordinator shard that owns it. All partitions
-//! are submitted before the first result is awaited.
+//! All five requests consist of a group and a list of partitions, and get one result per partition, so they
+//! share the handler [`OnShareCoordinator`]. The file of each API only describes its message types
+//! ([`StateMessages`], through the macro `state_messages!`), and how one partition is converted into a
+//! command for the coordinator and back ([`StateApi`]).
+//!
+//! The handler submits each partition separately to the coordinator shard that owns it. All partitions are
+//! submitted before the first result is awaited.
 
 use std::{collections::BTreeMap, marker::PhantomData, ops::RangeInclusive, sync::Arc};
 
@@ -152,8 +159,8 @@ impl<A: StateApi> Handler for OnShareCoordinator<A> {
         if group.is_empty() || (has_empty_topic && A::REFUSES_EMPTY_TOPICS) {
             return Reply::Now(Default::default());
         }
-        // Kafka's leaders may send several writes for one partition. In all other APIs, only the last entry
-        // for a partition is used.
+        // A partition leader that runs Kafka may put several writes for one partition into a request, so all
+        // of them are applied. In the other APIs, only the last entry for a partition is used.
         if !<A::Command as ShareStateRequest>::IS_WRITE {
             let mut distinct: BTreeMap<TopicPartitionId, A::Entry> = BTreeMap::new();
             distinct.extend(partitions);

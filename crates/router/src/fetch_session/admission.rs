@@ -1,4 +1,10 @@
-//! Creates fetch sessions, evicting others if the slots or the memory are exhausted.
+//! Creates fetch sessions (KIP-227), evicting others if necessary.
+//!
+//! The Fetch handler calls [`FetchSessions::create`] after it has read the partitions of a request that asks
+//! for a new session. Both the total memory of the sessions and their number (the *slots* of Kafka's session
+//! cache) are limited, so a new session first needs memory (`free_memory`) and then a slot (`free_slot`). If
+//! eviction cannot provide both, the client gets session id 0, and has to list all its partitions in each
+//! request.
 
 use std::sync::Arc;
 
@@ -85,7 +91,8 @@ impl FetchSessions {
         let mut ids = std::iter::repeat_with(|| admission.random());
         let id = ids.find(|id| *id > 0 && !self.table.read().contains_key(id))?;
         let entry = Arc::new(SessionEntry::new(id, request));
-        // Another session may have grown meanwhile.
+        // Existing sessions grow without taking the admission lock, so the memory that was freed above may be
+        // in use again.
         self.reserve(&entry, bytes).then(|| {
             self.counts.sessions.add(1);
             self.table.write().insert(id, Arc::clone(&entry));

@@ -1,4 +1,10 @@
-//! A session in the session table, and the handle through which an incremental request accesses it.
+//! A fetch session (KIP-227) as the broker's session table stores it, and the handle through which an
+//! incremental Fetch request accesses it.
+//!
+//! A request does not hold the session's lock while it waits for records. In the meantime, the session may be
+//! evicted, or the client may send a later request in the same session. A [`SessionRef`] therefore remembers
+//! the epoch that its request gave the session, and its methods fail if the session has ended or has another
+//! epoch.
 
 use std::sync::{
     Arc,
@@ -119,7 +125,8 @@ impl SessionRef {
         self.with(Session::partitions_to_read)
     }
 
-    /// Returns which partitions the response contains, and records that they were sent.
+    /// Takes the results of reading partitions, and returns for each one whether the response must contain
+    /// it. Records those as sent.
     ///
     /// # Errors
     /// The errors of [`check`](Self::check).

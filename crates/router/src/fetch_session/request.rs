@@ -1,4 +1,14 @@
-//! The types that the Fetch handler and the fetch sessions exchange.
+//! The types that the Fetch handler and the fetch sessions (KIP-227) exchange.
+//!
+//! The handler describes a request with a [`SessionRequest`] and one [`PartitionRequest`] per listed
+//! partition. It gets back a [`FetchPlan`] with the partitions to read, and reports the result of each read
+//! as a [`ReadSummary`].
+//!
+//! Unlike in Kafka, an incremental request does not read every partition of its session (docs/adr/0055). A
+//! partition whose last read was *settled*, meaning that it had nothing more to return, is skipped until the
+//! client lists it again or its replica reports a change ([`ChangeWatch`]). Everything else that could change
+//! the result of a read, such as the ACLs, is collected in [`ReadConditions`], and if those change, all
+//! partitions are read again.
 
 use std::{
     net::IpAddr,
@@ -104,15 +114,16 @@ pub(crate) struct SessionRequest {
     pub(crate) client_id: String,
     /// Arrival of the request.
     pub(crate) now: Millis,
-    /// When they differ from those of the previous request, every partition is read.
+    /// If these differ from the conditions of the session's previous request, every partition is read.
     pub(crate) conditions: ReadConditions,
 }
 
 /// Everything that the result of a read depends on, apart from the partition's [`PartitionRequest`] and its
-/// replica's view.
+/// replica's offsets and leader.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ReadConditions {
-    /// See [`ReplicaManager::generation`](ottla_replica_manager::ReplicaManager::generation).
+    /// A counter of the changes that replicas do not report to sessions, such as a failed log directory. See
+    /// [`ReplicaManager::generation`](ottla_replica_manager::ReplicaManager::generation).
     pub(crate) generation: u64,
     /// The ACLs that the request is authorized against.
     pub(crate) acls: AuthorizerIdentity,
@@ -152,7 +163,7 @@ impl PartialEq for AuthorizerIdentity {
 pub(crate) struct ChangeWatch {
     /// The changes that replicas report.
     pub(crate) changes: Arc<SessionChanges>,
-    /// The moment before the partitions were read. Later appends end the wait.
+    /// The position in `changes` from before the partitions were read. Appends after it end the wait.
     pub(crate) cursor: ChangeCursor,
     /// For each partition to read, its slot: the index under which its replica reports changes to the
     /// session.

@@ -1,5 +1,21 @@
-//! The state of one fetch session: its partitions, the order in which they are read, and the offsets that the
-//! client was last sent.
+//! The state of one fetch session (KIP-227): its partitions, the order in which they are read, and the
+//! offsets that the client was last sent.
+//!
+//! A session may have thousands of partitions, few of which change between two requests, so a request reads
+//! only those in the set `unread` (docs/adr/0055). A partition enters the set when the client lists it, or
+//! when its replica reports a change through [`SessionChanges`], which identifies the partition by its index
+//! (*slot*) in the session. It leaves the set when a read finds it *settled*, that is, with nothing more to
+//! return. All partitions enter the set if the [`ReadConditions`] change, for example the ACLs, and for a
+//! follower also at regular intervals.
+//!
+//! An incremental request calls these methods in order:
+//!
+//! 1. `check` validates its epoch.
+//! 2. `change` adds, updates and removes the partitions that it lists.
+//! 3. `advance` increments the epoch, and marks all partitions as unread if that is due.
+//! 4. `partitions_to_read` returns the unread partitions. A request that waits for records calls it again
+//!    after a change.
+//! 5. `record_read` takes the result of each read, and decides whether the response contains the partition.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -23,7 +39,8 @@ struct CachedPartition {
     topic_name: Option<Arc<str>>,
     high_watermark: Offset,
     log_start: Offset,
-    /// Position in the read order. A partition that returns records moves to the end.
+    /// Position in the read order. A partition that returns records moves to the end, so that it cannot
+    /// starve the others when responses reach their size limit.
     read_position: u64,
 }
 
@@ -35,10 +52,11 @@ impl CachedPartition {
             || summary.error
             || summary.high_watermark != self.high_watermark
             || summary.log_start != self.log_start;
-        // After an error, the next result is always sent.
+        // -1 differs from every real high watermark, so the first result after an error is always sent.
         self.high_watermark = if summary.error { -1 } else { summary.high_watermark };
-        // A Kafka follower ignores the log start offset in a response with a diverging epoch, but may need it
-        // to join the ISR, so it is sent again (docs/adr/0024).
+        // A follower that runs Kafka ignores the log start offset in a response with a diverging epoch, but
+        // may need it to join the ISR. If its own log starts earlier, record the offset as not sent (-1), so
+        // that the next response repeats it (docs/adr/0024).
         let is_missed = summary.must_send && (0..summary.log_start).contains(&self.request.log_start);
         self.log_start = if is_missed { -1 } else { summary.log_start };
         is_sent

@@ -1,4 +1,10 @@
 //! Determines from an error response which role of another broker the client was trying to reach.
+//!
+//! A client with a stale address may keep sending requests to this broker while it believes that it has
+//! reached another one. The broker closes such a connection if its NOT_LEADER_OR_FOLLOWER or NOT_COORDINATOR
+//! errors persist (`wrong_broker.rs`). These errors are also normal around an election, so they count as
+//! persistent only if they all concern the same [`Role`]: the leader of one partition in one leader epoch, or
+//! any coordinator between two elections.
 
 use std::any::Any;
 
@@ -15,8 +21,8 @@ use ottla_types::{
 use super::streak::Role;
 use crate::{api::fetch::FetchReply, share::ShareReply, topics::topic_ref::TopicRef};
 
-/// Returns the role for a `NOT_COORDINATOR` error. It changes with every leader election in a coordinator's
-/// topic.
+/// Returns the role for a `NOT_COORDINATOR` error. It is identified by the sum of the leader epochs of all
+/// partitions in the coordinators' topics, which changes whenever any coordinator moves.
 pub(super) fn coordinator(image: &Image) -> Role {
     let topics = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC].map(|name| image.topic(name));
     let partitions = topics.into_iter().flatten().flat_map(|topic| &topic.partitions);

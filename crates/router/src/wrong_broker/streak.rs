@@ -1,5 +1,11 @@
 //! Decides whether a connection's NOT_LEADER_OR_FOLLOWER or NOT_COORDINATOR errors are persistent, as opposed
-//! to the transient ones around an election.
+//! to the transient ones around an election. Persistent errors mean that the client mistakes this broker for
+//! another one, so the broker closes the connection.
+//!
+//! Each error names a [`Role`], which is the leader or coordinator that the client wanted to reach. A
+//! [`Streak`] follows the role of the first error, and ignores errors for other roles. If no error for its
+//! role arrives within [`MAX_GAP_MS`], the next error begins a new streak. The errors are persistent once a
+//! streak has lasted for [`PERSISTENT_AFTER_MS`].
 
 use ottla_types::{LeaderEpoch, Millis, TopicPartitionId};
 
@@ -15,7 +21,8 @@ const MAX_GAP_MS: i64 = 7_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Leader(TopicPartitionId, LeaderEpoch),
-    /// Any coordinator, because most responses do not name their group or transactional id.
+    /// Any coordinator, because most responses do not name their group or transactional id. `elections` is
+    /// the sum of the leader epochs in the coordinators' topics, so it changes whenever a coordinator moves.
     Coordinator {
         elections: i64,
     },

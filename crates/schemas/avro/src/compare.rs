@@ -1,4 +1,11 @@
-//! Decides whether a reader's schema can read a writer's data, like Java's `SchemaCompatibility`.
+//! Decides whether a reader's Avro schema can read data that was written with a writer's schema, like
+//! `SchemaCompatibility` in Avro's Java library ("Java" below). The schema registry's compatibility checks
+//! use this.
+//!
+//! The comparison walks both schemas in parallel from their roots. It collects *problems*, which make the
+//! schemas incompatible, and *warnings* about changes that Java accepts although readers then get wrong
+//! values or fail. Schemas come from clients, so all work is charged in *steps* to a [`StepBudget`]. If that
+//! runs out, or the types are nested too deeply, the schemas are reported as not comparable.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -95,7 +102,8 @@ impl<'a> Comparer<'a> {
         let writer_type = &self.writer[writer];
         let earlier_problems = self.comparison.problems.len();
         let mut has_tried = false;
-        // A reader prefers the writer's own type to a promotion, so the warnings are about that branch.
+        // Try the branches of the writer's own kind first, and only then promotions such as int to long. A
+        // real reader chooses in this order too, so the warnings are about the branch that it would use.
         for wants_same_kind in [true, false] {
             for &branch in branches {
                 self.steps.take(1)?;
@@ -233,7 +241,9 @@ impl<'a> Comparer<'a> {
         Ok(all)
     }
 
-    /// Java finds an enum or a fixed type in a union only by its full name.
+    /// Warns if an enum or a fixed type in the reader's union matches the writer's type only by its simple
+    /// name. The compatibility check accepts that, but Java's readers find such a branch only by its full
+    /// name.
     fn warn_of_namespace(&mut self, reader_type: &Type, writer_type: &Type) {
         if let (Kind::Enum { .. } | Kind::Fixed(_), Some(named), Some(old)) =
             (&reader_type.kind, &reader_type.named, writer_type.name())

@@ -1,4 +1,13 @@
-//! Checks the default of a field against its type.
+//! Checks that the `default` of a field in an Avro schema is a value of the field's type, by the rules of
+//! Avro's Java library ("Java" below).
+//!
+//! The parser calls this as soon as it has read the field, so a type that is defined later in the text, or
+//! that encloses the field, is still only a name (`Kind::ForwardRef`). The result has the default in two
+//! forms. The *stored* form goes into the schema text that the registry stores. The *normalized* form also
+//! has sorted keys, and floating-point numbers wherever the type is `float` or `double`.
+//!
+//! Schemas come from clients, so all work is charged in *steps* to a [`StepBudget`], which fails the check
+//! when it runs out.
 
 use std::collections::HashMap;
 
@@ -85,8 +94,9 @@ impl DefaultChecker<'_> {
                 }
                 return match self.model.names.get(name) {
                     Some(defined) => self.check_value(*defined, value),
-                    // The type is defined later. In the stored text its definition comes first, so the value
-                    // is checked when that text is parsed.
+                    // The type is defined later in the text, so the value cannot be checked yet. The schema
+                    // is afterwards printed, which moves each definition to its first use, and parsed again.
+                    // The value is checked then.
                     None => self.untyped(value).map(Some),
                 };
             }

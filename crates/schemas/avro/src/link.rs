@@ -1,5 +1,13 @@
-//! Resolves names that were used before their definition, once a schema text is fully parsed, and checks the
-//! rules that need resolved names.
+//! The last step of parsing an Avro schema text: resolves its forward references, and checks the rules that
+//! need resolved names.
+//!
+//! The parser appends all types to one list in the [`Model`], where they refer to each other by index. For a
+//! name that is used before its definition is complete, as in a recursive record, it adds a placeholder
+//! (`Kind::ForwardRef`). [`link`] replaces the index of each placeholder with that of the definition. It runs
+//! once for each schema that the text references, and then for the text itself.
+//!
+//! "Java" means Avro's Java library, whose rules apply. Schemas come from clients, so the work is charged to
+//! a [`StepBudget`].
 
 use std::collections::HashSet;
 

@@ -40,7 +40,7 @@ pub(crate) fn parse(text: &str, references: &[SchemaReference<'_>]) -> Result<Mo
 }
 
 /// Builds a [`Model`]. The recursion of its methods is bounded by the depth of the JSON, and their parameter
-/// `space` is always the current namespace.
+/// `namespace` is always the enclosing namespace.
 struct Parser {
     model: Model,
     /// The full names of the records around the current field.

@@ -66,8 +66,8 @@ pub(crate) fn printable(
     }
 }
 
-/// Converts a [`Model`] to JSON. In its methods, `space` is the current namespace, and `depth` is the number
-/// of JSON levels that enclose the result.
+/// Converts a [`Model`] to JSON. In its methods, `namespace` is the enclosing namespace, and `depth` is the
+/// number of JSON levels that enclose the result.
 struct Printer<'a> {
     model: &'a Model,
     is_normalizing: bool,

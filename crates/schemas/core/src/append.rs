@@ -1,4 +1,15 @@
-//! The outcome of handling a request: either a response, or records to append to `_schemas`.
+//! The outcome of handling a schema registry request: either a response, or records to append to `_schemas`.
+//!
+//! This crate does no I/O, so it returns a [`Decision`] to the *driver* (`ottla-schemas-manager`), which
+//! carries out an [`Append`] in this order:
+//!
+//! 1. If there is an `awaited_id`, it waits briefly for another node's record, and decides again if the log
+//!    grows.
+//! 2. It stores the `reservations` in the cluster metadata. A reservation announces a new schema id before
+//!    its record is written, so that a later loss of the record can be detected.
+//! 3. It appends the `records`, provided that no other node has appended since the decision.
+//! 4. It sends the `response`. An append without one is a preparatory step, such as skipping lost ids or one
+//!    part of a large deletion, after which the request is decided again.
 
 use ottla_config::state::StateWrite;
 

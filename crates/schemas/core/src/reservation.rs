@@ -1,9 +1,16 @@
-//! Id reservations, which are kept outside the topic, in the cluster metadata.
+//! Reads and updates the id reservations, with which the schema registry detects that its topic `_schemas`
+//! has lost records.
 //!
-//! If `_schemas` lost records, the registry would assign their ids again, and consumers would decode old data
-//! with the wrong schema. The driver therefore stores a reservation before it appends a record with a new id.
-//! The reservation covers every id that a client can have seen, so a topic with fewer ids must have lost
-//! some, whatever the cause.
+//! If the topic lost records, the registry would assign their ids again, and consumers would decode old data
+//! with the wrong schema. Before a node appends a record with a new id, it therefore stores a *reservation*
+//! in the cluster metadata: a summary of the ids that the schema's context (its namespace of ids) will then
+//! have, such as their count and the highest one. The reservation covers every id that a client can have
+//! seen, so a topic with fewer ids must have lost some, whatever the cause. `state/losses.rs` makes that
+//! comparison.
+//!
+//! A restore from a backup may lack the newest reservations too, so it skips a large range of ids and adds
+//! its size to the counter `SKIPPED`. Each reservation records the counter's value at the time it was stored,
+//! so that [`of`] can raise an older reservation by the ids that were skipped since.
 
 use ottla_config::{
     Overrides,

@@ -1,8 +1,26 @@
 //! Validates the records of a produced batch against the schemas that they refer to (ADR 0077).
 //!
-//! Each schema is looked up once per batch, so further records with the same schema take no lock and allocate
-//! nothing. A quick pass with a small work limit runs on the thread that serves the connection. If a batch
-//! needs more work, it is validated from the start in a long pass on another thread.
+//! For a topic with schema validation, the partition leader passes each record to a [`Validation`] before it
+//! appends the batch. The key, the value, or both must carry a schema id that is registered under the right
+//! subject and, if the topic requires it, have a payload that matches the schema. An invalid record fails the
+//! batch, unless the topic is in `count` mode (`refuses` is false), which only counts it.
+//!
+//! Schemas come from this node's in-memory copy of `_schemas`. Each is looked up once per batch, so further
+//! records with the same schema take no lock and allocate nothing.
+//!
+//! One run over the batch, from `begin` to `end`, is a *pass*. A *quick* pass has a small work limit, because
+//! it runs on the thread that serves the connection, whereas a *long* pass runs on another thread. A pass can
+//! stop early:
+//!
+//! | Reason | Error | Consequence |
+//! |---|---|---|
+//! | Too much work for a quick pass | MESSAGE_TOO_LARGE | The caller starts a long pass |
+//! | Too much work for a long pass | MESSAGE_TOO_LARGE | The batch is refused |
+//! | Unknown schema, and the copy may lag | OPERATION_NOT_ATTEMPTED | The caller catches up and retries |
+//! | Unknown schema, and the copy cannot catch up | NOT_ENOUGH_REPLICAS | The producer retries |
+//!
+//! In `count` mode, the second and the fourth case are not errors, and the affected records count as
+//! unchecked.
 
 mod budget;
 mod findings;
@@ -218,6 +236,7 @@ impl Inspector for Validation<'_> {
                 Ok(()) => return,
                 Err(stop) => self.stop = Some(stop),
             },
+            // `None` is a compressed record that is too large to hold in memory.
             None if self.lookup.settings.refuses => self.stop = Some(Stop::TooMuchWork),
             None => {}
         }

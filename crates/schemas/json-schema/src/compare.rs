@@ -1,9 +1,23 @@
-//! Checks compatibility by proving that the reader's schema accepts all data that the writer's schema allows.
+//! Checks compatibility by proving that the reader's JSON Schema accepts all data that the writer's schema
+//! allows.
 //!
-//! The writer's data is split into [`Case`]s, and each rule of the reader must follow from each case. A rule
-//! that cannot be proven is reported as an incompatibility. Two changes pass with only a warning, because
-//! Confluent Schema Registry accepts them: a new required property with a default, and branches of `oneOf`
-//! that may overlap.
+//! The proof works through a queue of [`Claim`]s, each of which says that one subschema of the reader accepts
+//! every value that matches some subschemas of the writer. The first claim is about the two roots. To prove a
+//! claim:
+//!
+//! 1. The writer's values are split into [`Case`]s, each with one JSON type and one branch of every `anyOf`
+//!    and `oneOf`.
+//! 2. Each keyword of the reader must follow from each case. For example, `maxLength: 10` follows from
+//!    `maxLength: 5`.
+//! 3. Keywords about properties and items add new claims about those nested values to the queue.
+//!
+//! Where there are several ways to succeed, as with the branches of the reader's `anyOf`, each is tried in an
+//! *attempt*: a trial proof whose failure is rolled back instead of reported.
+//!
+//! A rule that cannot be proven is reported as an incompatibility. There are two kinds of *leniency*. With
+//! `Policy::Lenient`, the writer's data is assumed to have only the properties that its schema declares. And
+//! two changes always pass with only a warning, because Confluent Schema Registry accepts them: a new
+//! required property with a default, and branches of `oneOf` that may overlap.
 
 mod arrays;
 mod branches;
@@ -64,7 +78,8 @@ enum Mode {
     Report,
     /// The first problem ends the attempt.
     Attempt,
-    /// Like `Attempt`, but without any leniency, which would have the opposite effect inside `not` and `if`.
+    /// Like `Attempt`, but without any leniency. It is used for the subschemas of `not` and `if`, where a
+    /// match can cause a value to be rejected or skip a check, so that an approximate proof would be unsound.
     Exact,
 }
 
@@ -83,7 +98,7 @@ struct Claim<'a> {
     path: String,
 }
 
-/// A claim's nodes, and whether it is exact.
+/// Identifies a claim by the addresses of its subschemas, and by whether it is proven in `Mode::Exact`.
 type ClaimKey = (Vec<*const Node>, bool);
 
 struct Comparer<'a> {
@@ -100,6 +115,8 @@ struct Comparer<'a> {
     /// Claims that are proven or queued. They are assumed to be true, so that the proof terminates for
     /// recursive schemas.
     assumed: HashSet<ClaimKey>,
+    /// The keys of `assumed` in the order of insertion, so that a failed attempt can remove those that it
+    /// added.
     assumed_in_order: Vec<ClaimKey>,
     /// Claims whose proof has failed, so that later attempts do not repeat it.
     failed: HashSet<ClaimKey>,

@@ -1,8 +1,14 @@
-//! Compiles and matches the regular expressions in schemas, at a bounded cost.
+//! Compiles and matches the regular expressions in JSON Schemas (`pattern` and `patternProperties`), at a
+//! bounded cost, because both the patterns and the texts are untrusted.
 //!
-//! The engine matches in linear time, so it does not support look-around or backreferences. A pattern that
-//! needs them or exceeds a limit is *unchecked*: the schema is accepted, and no payload is rejected because
-//! of that pattern.
+//! A pattern is translated from JavaScript's syntax, measured, and compiled to an NFA. The engine matches in
+//! linear time, so it does not support look-around or backreferences. A pattern that needs them or exceeds a
+//! limit is *unchecked*: the schema is accepted, and no payload is rejected because of that pattern.
+//!
+//! Callers charge the worst-case cost of a match to their work budget, in *steps*, before they run it. For
+//! each byte of the text, the engine advances every *position* (a character, class or branch of the pattern)
+//! that is active, so the cost is the number of bytes read times the number of positions that can be active
+//! at once.
 
 use std::collections::{HashMap, HashSet};
 

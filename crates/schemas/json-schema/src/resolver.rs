@@ -1,4 +1,12 @@
-//! Resolves a `$ref` within the schema and its referenced documents. A URI ("address") is never fetched.
+//! Resolves a `$ref` while a JSON Schema is parsed. The target must be in one of the *documents*, which are
+//! the schema itself and the schemas registered as its references, because a URI (an *address*) is never
+//! fetched.
+//!
+//! [`RefResolver::new`] first indexes all *resources*, which are the documents and the subschemas with their
+//! own `$id`, along with their anchors. [`RefResolver::find`] then resolves the part of a `$ref` before the
+//! `#` to a resource, and the fragment after it to an anchor or a JSON pointer within that resource.
+//!
+//! The first resources are the documents in their order, so a document's index is also its resource index.
 
 use std::collections::HashMap;
 
@@ -150,6 +158,8 @@ impl<'a> RefResolver<'a> {
             return Ok(self.descend(from.resource, &fragment).or_else(|| self.descend(document, &fragment)));
         }
         let joined = join(&base.address, address);
+        // Prefer a resource in the same document, then one in any document, and finally a reference that is
+        // registered under the address as it was written.
         let keys = [(Some(base.document), joined.clone()), (None, joined), (None, join("", address))];
         let resource = keys.iter().find_map(|key| self.by_address.get(key).copied());
         Ok(resource.and_then(|resource| self.descend(resource, &fragment)))

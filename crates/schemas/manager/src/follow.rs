@@ -1,4 +1,10 @@
-//! Loads this node's copy of `_schemas`, and applies each new record to it.
+//! Loads this node's in-memory copy of `_schemas`, from which the schema registry answers requests, and keeps
+//! it up to date.
+//!
+//! `internal_topic::follow` drives the [`Subscriber`] implemented here: it calls `assign` when the topic or
+//! its leader changes, and `advance` in a loop. The first `advance` reads the whole topic from the leader,
+//! and later ones wait for new records. The topic is loaded again if it was deleted, if its log no longer
+//! matches the copy, or if compaction has removed records that the copy has not read yet.
 
 use std::sync::Arc;
 

@@ -1,5 +1,18 @@
-//! Handles a request: tries the fast path (a lookup in this node's copy of `_schemas`), and otherwise catches
-//! up with the log, lets the core decide, and writes the change, retrying after conflicts.
+//! Handles a schema registry request from the HTTP listener or from the console.
+//!
+//! Each node has an in-memory copy of `_schemas`, from which the *core* (`ottla-schemas-core`, which does no
+//! I/O) computes either a response or records to append. Most lookups by id are answered at once from the
+//! copy as it is (the *fast path*). Other requests go through this loop:
+//!
+//! 1. Catch up with the topic, and let the core decide. If it returns a response, the request is done.
+//! 2. For a new schema id, make sure that object storage has a *ceiling* above it, so that a cluster that is
+//!    restored from a backup does not reuse the id.
+//! 3. Take the `writer` lock, which serializes this node's changes. If that requires waiting, return to step
+//!    1, because the decision is then stale.
+//! 4. If the cluster metadata shows that an id was *reserved* but its record is not in the topic, wait
+//!    briefly for that record, because another node may be about to append it.
+//! 5. Write the change. The partition leader rejects it if the log has grown since the decision, and the loop
+//!    then starts again.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -168,6 +181,7 @@ impl Service {
 
     /// Stores a user's change, and logs it.
     async fn write_for(&self, user: &User, copy: &LoadedCopy, change: &Append) -> Result<(), WriteError> {
+        // Preparatory writes and refusals do not complete the user's change, so they get no audit line.
         if change.response.is_none() || change.records.is_empty() {
             return self.write(copy, change).await;
         }

@@ -1,4 +1,19 @@
-//! Validates produced batches against this node's copy of `_schemas` (ADR 0077).
+//! Connects the Produce path to schema validation (ADR 0077). `ottla-schemas-core` checks the records against
+//! this node's in-memory copy of `_schemas`, and this file handles the case that the copy is stale or not
+//! loaded.
+//!
+//! A producer may use a schema that it has just registered on another node, so an unknown schema does not
+//! prove that a record is invalid:
+//!
+//! 1. The Produce handler calls [`Validator::check`], which fails with OPERATION_NOT_ATTEMPTED if a schema is
+//!    not in the copy.
+//! 2. The handler calls [`Validator::wait`], which catches up with the topic.
+//! 3. It calls `check` again with the result. If the wait succeeded, a schema that is still unknown makes the
+//!    record invalid. If it failed, the producer gets a retriable error.
+//!
+//! A topic in `count` mode (`refuses` is false) accepts invalid records and only counts them. Its batches
+//! wait for a shorter time and at most once every few seconds, and after a failed wait they are accepted
+//! unchecked.
 //!
 //! A broker that does not serve the registry's API loads a copy when it validates its first batch, and drops
 //! it when no topic needs it anymore.
@@ -184,7 +199,8 @@ impl Service {
                 &self.dependencies.clock,
                 self.sweep(),
             );
-            // The rounds need the leader that `follow` publishes, so `follow` is polled first.
+            // `run_rounds` serves the calls of `catch_up` by asking the leader of `_schemas` for its end
+            // offset. It learns the leader from `follow`, which is therefore polled first.
             tokio::select! {
                 biased;
                 () = follow.boxed() => {}

@@ -1,7 +1,23 @@
-//! Writes a change to `_schemas` by compare-and-append, unless that could lead to an id being assigned twice.
+//! Writes the schema registry's changes to `_schemas`, in a way that never lets a schema id be assigned
+//! twice.
 //!
-//! The order matters: first the id ceilings in object storage, which tell a restore how many ids to skip;
-//! then the id reservations in the cluster metadata, which reveal lost records; and then the records.
+//! Any node may write. It decides a change from its in-memory copy of the topic, and then takes these steps,
+//! of which 1 and 3 are only needed if the change updates a reservation, as a new id does:
+//!
+//! 1. It makes sure that object storage has an id *ceiling*, an upper bound on the ids, above which a cluster
+//!    that is restored from a backup continues.
+//! 2. It checks that the topic's configuration cannot lose records, and that no other registry implementation
+//!    is running.
+//! 3. It stores the id *reservation*, a summary of the ids in use, in the cluster metadata, so that a later
+//!    loss of records from the topic can be detected.
+//! 4. It sends the records to the partition leader, which appends them only if its log ends where the copy
+//!    does (compare-and-append). Otherwise the result is a conflict, and the caller decides again.
+//!
+//! The order ensures that both safeguards cover an id before any client can see it.
+//!
+//! This file also has two background tasks. One renews the *claim*, a lease during which the leader rejects
+//! ordinary producers to `_schemas`. The other makes the *maintenance writes* that may be needed after the
+//! topic is loaded, for example to skip ids that were lost.
 
 use std::{
     sync::{Arc, Weak},
@@ -62,8 +78,9 @@ impl Service {
     pub(crate) async fn write(&self, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {
         self.check_safety().await?;
         let topic_leader = self.topic_leader();
-        // The append needs the leader epoch at the decision's offset, which is known only if the copy's
-        // position is at that offset.
+        // The request carries the copy's end offset and last leader epoch, so that the leader can verify that
+        // its log matches the copy. If records were applied while the decision was being made,
+        // `copy.position` is not the position on which the decision is based.
         if copy.topic != topic_leader.topic || copy.position.next != append.expected_offset {
             return Err(WriteError::Conflict);
         }
@@ -205,6 +222,7 @@ impl Service {
     /// After each load of the topic, writes the maintenance records and reservations that the core requests.
     async fn write_maintenance(&self) {
         let mut copies = self.copy.subscribe();
+        // The registry that needs no more maintenance. Each load of the topic creates a new one.
         let mut finished = Weak::new();
         let ceiling_warning = WarnEachMinute::default();
         loop {

@@ -1,6 +1,15 @@
 //! Client quotas (KIP-13, KIP-55, KIP-124, KIP-599): how much each client may use, and how long a client that
 //! exceeds its quota is throttled.
 //!
+//! A node has one [`Quotas`], which gets the configured limits from each metadata image. Clients to which the
+//! same limit applies jointly, such as all clients of one user, form a *group* (unrelated to consumer groups)
+//! and are charged to one shared [`Usage`].
+//!
+//! Finding a client's groups takes a lock, so a connection does it once with [`Quotas::client`] and caches
+//! the resulting [`ClientQuotas`]. For each request it only compares the cached *generation* with
+//! [`Quotas::generation`], an atomic counter. The counter changes when the limits change, and when a group is
+//! evicted, because a cached [`Usage`] would then no longer be the one that the group's other clients get.
+//!
 //! | Module | Responsibility |
 //! |---|---|
 //! | `limits` | which of the configured quotas applies to a client |
@@ -99,7 +108,8 @@ pub struct Quotas {
 
 #[derive(Debug, Default)]
 struct QuotaState {
-    /// Counts the changes, and supplies the values of `generation`.
+    /// Number of times that the cached quotas were invalidated. `generation` is set to this number while any
+    /// quota is configured.
     changes: u64,
     /// True if any user or client quota is configured.
     is_used: bool,
@@ -162,6 +172,7 @@ impl Quotas {
             // throttled.
             type_state.groups.retain(|usage| usage.is_limited());
         }
+        // The mutation quota is enforced by `MutationQuotas`. Here it only counts toward `is_used`.
         let mutations = Limits::of(mutations::KEY, records);
         state.is_used =
             !mutations.is_empty() || state.by_type.iter().any(|type_state| !type_state.limits.is_empty());

@@ -1,9 +1,19 @@
 //! Signs and verifies the requests that a node sends on behalf of a user (ADR 0065).
 //!
-//! The receiver cannot tell from the sender's principal whether the sender is a node or an ordinary client. A
-//! node therefore proves that it has access to the metadata log, by attaching HMACs whose keys are the
-//! incarnation ids of nodes. These ids are random, and never appear in a response to a client. The attached
-//! list of HMACs is called the *proof*, and one valid HMAC in it suffices.
+//! Two requests name a user whose identity the receiver then uses for ACLs, quotas and the audit log:
+//!
+//! - Envelope (KIP-590), in which a broker forwards a client's request to the controller.
+//! - OttlaActAs, a private API with which Ottla's web console switches its connection to a broker to the
+//!   identity of the person who has logged in.
+//!
+//! An ordinary client must not be able to choose its identity in this way, but the receiver cannot tell from
+//! the sender's principal whether the sender is a node. A node therefore proves that it can read the metadata
+//! log. The secrets for this are the *incarnation ids*: the random UUIDs with which brokers and controllers
+//! register after each startup, and which never appear in a response to a client.
+//!
+//! A *signature* is a node id plus an HMAC of the request's fields, keyed with that node's incarnation id.
+//! The sender attaches a list of signatures, the *proof*, and the receiver recomputes them from its own
+//! metadata. One match suffices, because the two may disagree about the id of a node that has just restarted.
 
 use core::net::{IpAddr, Ipv6Addr};
 
@@ -25,7 +35,8 @@ const PROOF_TAG: i32 = 10_001;
 /// used for OttlaActAs, or vice versa.
 const ENVELOPE: &[u8] = b"Envelope";
 
-/// The actual sender of a request that is made on behalf of another user.
+/// The actual sender of a request that is made on behalf of another user. The audit log names it in addition
+/// to that user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelaySender {
     /// The identity with which the sender has authenticated.
@@ -35,7 +46,8 @@ pub struct RelaySender {
 }
 
 impl RelaySender {
-    /// The tagged field in which an Envelope identifies the sender of OttlaActAs. Kafka ignores it.
+    /// The tagged field in which an Envelope names the console, if the broker received the inner request from
+    /// a console that had sent OttlaActAs. Kafka ignores it.
     pub const TAG: i32 = 10_000;
 
     /// Encodes the value of that field.

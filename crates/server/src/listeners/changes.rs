@@ -1,4 +1,12 @@
 //! Opens and closes listeners of a running broker when `listeners` changes (KIP-226).
+//!
+//! [`check`] validates a new dynamic config before it is accepted. Once the change has arrived in the
+//! metadata, a background task closes the removed listeners and binds the new ones. If the advertised
+//! endpoints have changed, it then sends the broker's registration to the controller again, which updates
+//! them without changing the broker epoch.
+//!
+//! The same task also repeats the registration in one unrelated case: when an upgrade of `metadata.version`
+//! makes the cluster track log directories (KIP-858), which the existing registration does not list.
 
 use std::{
     io,
@@ -56,7 +64,8 @@ impl OpenListeners {
         Self { server, update_task: Task::start("listener-changes", updater.run()) }
     }
 
-    /// Returns a function that closes the connections whose requests wait for a response.
+    /// Returns a function that closes the connections whose requests wait for a response. It is given to the
+    /// task that fences this broker when it is isolated from the cluster.
     pub(crate) fn waiting_connection_closer(&self) -> Box<dyn Fn() + Send + Sync> {
         let server = self.server.clone();
         Box::new(move || server.end_waiting_requests())
@@ -81,6 +90,7 @@ impl ListenerUpdater {
     /// differ from the advertised ones. Returns when the configuration's sender is gone.
     async fn run(mut self) {
         let mut applied = None;
+        // Cleared after the first attempt, so that missing log directories cause only one extra registration.
         let mut may_lack_dirs = true;
         loop {
             let config = self.context.configs.borrow_and_update().clone();
@@ -107,7 +117,8 @@ impl ListenerUpdater {
                         self.context.advertised = next;
                         true
                     }
-                    // The next iteration advertises the newer listeners.
+                    // The configuration has changed before the controller answered, so abandon this
+                    // registration. The next iteration sends the newer endpoints.
                     changed = changed => changed.is_ok(),
                 }
             };
@@ -133,6 +144,7 @@ impl ListenerUpdater {
         if missing.is_empty() {
             return;
         }
+        // Load the certificates of the new listeners first, because binding a TLS listener needs them.
         self.context.security.update(config.clone()).await;
         for listener in missing {
             match bind_one(listener, &self.context.security, &limits(config)).await {

@@ -86,8 +86,8 @@ impl BootstrapRecords {
     /// Adds the users that environment variables define. Users from formatting come later in the list, so
     /// they take precedence.
     ///
-    /// Adds none to a restored cluster, because these users may have been deleted or changed before its
-    /// backup.
+    /// Adds none to a cluster that was restored from a backup, because that would bring back users that had
+    /// been deleted or changed in the original cluster.
     pub(crate) fn add_users(&mut self, users: impl Iterator<Item = UserScramCredentialRecord>) {
         // Only the bootstrap records of a restored cluster contain a producer id allocation.
         if !self.others.iter().any(|record| matches!(record, MetadataRecord::ProducerIds(_))) {

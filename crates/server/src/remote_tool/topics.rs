@@ -1,7 +1,15 @@
 //! `ottla remote list` and `purge`: compares the topics in the bucket with those of the cluster.
 //!
-//! A *notice* is a small marker object in the bucket, which records that a topic was deleted, purged or
-//! undeleted. A topic is *orphaned* if the cluster does not have it, but no notice records its deletion.
+//! When a tiered topic is deleted, its objects stay in the bucket for a grace period, during which it can be
+//! undeleted. After that, the brokers *purge* it, that is, delete its objects. Each of these events is
+//! recorded by a *notice*, a small marker object in the bucket. A topic is therefore in one of four states:
+//!
+//! - *in use*: the cluster has it.
+//! - *deleted*: it has a `Deleted` notice, from whose time the grace period runs.
+//! - *being purged*: it has a `Purged` notice. The command `purge` writes one without waiting for the grace
+//!   period.
+//! - *orphaned*: the cluster does not have it, but no notice records its deletion. The brokers keep its
+//!   objects until an operator decides, because their metadata may be outdated.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -59,6 +67,8 @@ async fn inventory(bucket: &Bucket, client: &Client) -> Result<Vec<BucketTopic>,
         let name = match in_use.get(&id).or(tiered.get(&id)) {
             Some(name) => name.clone(),
             None => {
+                // The topic has no segments whose object names would show its name, so read the name from its
+                // description, the object that holds its settings.
                 let described = descriptions::read(bucket, id).await.map_err(|error| error.to_string())?;
                 described.and_then(Result::ok).map_or_else(|| UNKNOWN_NAME.to_owned(), |it| it.name)
             }
@@ -116,6 +126,8 @@ pub(super) async fn purge(
     if !is_confirmed {
         return Err(format!("this deletes all records of topic {topic} for good. Confirm it with --yes"));
     }
+    // A notice carries a leader epoch, and is ignored if the topic was undeleted with a higher one. Use the
+    // lowest epoch that still counts.
     notices::write(bucket, topic.id, NoticeKind::Purged, topic.notices.first_valid_epoch()).await?;
     Ok(format!(
         "The brokers now delete the objects of topic {topic}. ottla remote list shows it until then.\n"

@@ -1,5 +1,17 @@
 //! `ottla remote undelete`: re-creates a topic with its old id, so that its leaders continue from the
 //! segments in the bucket.
+//!
+//! The objects of a deleted tiered topic stay in the bucket for a grace period, after which a broker *purges*
+//! (deletes) them. The progress is recorded in *notices*, small objects of the kinds `Deleted`, `Purged` and
+//! `Undeleted`. Each notice carries a leader epoch, and an `Undeleted` notice invalidates those with lower
+//! epochs.
+//!
+//! 1. Build a CreateTopics request from the topic's *description*, the object that holds its settings. A
+//!    tagged field tells the controller to use the old topic id, and a leader epoch far above the old ones.
+//! 2. Send it with `validate_only`, so that a refusal leaves the bucket unchanged.
+//! 3. Write the `Undeleted` notice, and read the notices again. A broker that starts a purge likewise writes
+//!    `Purged` and then reads, so at least one of the two sees the other. If a purge has begun, give up.
+//! 4. Remove the `Deleted` notice, and create the topic.
 
 use std::collections::BTreeMap;
 
@@ -108,12 +120,14 @@ async fn stop_purge(bucket: &Bucket, topic: &BucketTopic, epoch: LeaderEpoch) ->
     let mut current = notices::read(bucket, topic.id).await?;
     // A purge deletes all notices when it finishes, so if ours is gone, the topic has been purged.
     let has_ended = current.undeleted.is_none();
-    // Judge the purge without the new notice, whose epoch would invalidate a `Purged` notice.
+    // Check for a purge as if our notice did not exist, because its higher epoch would hide the `Purged`
+    // notice of a broker that is already deleting objects.
     current.undeleted = topic.notices.undeleted;
     if has_ended || current.is_purged() {
         notices::remove(bucket, topic.id, &[NoticeKind::Undeleted]).await?;
         return Err(too_late(topic));
     }
+    // Fails if the segments are gone, as after a purge that finished before our notice was written.
     count_partitions(bucket, topic).await?;
     notices::remove(bucket, topic.id, &[NoticeKind::Deleted]).await
 }

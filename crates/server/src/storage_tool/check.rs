@@ -1,4 +1,15 @@
-//! `ottla storage check`: verifies all logs of a stopped broker.
+//! `ottla storage check`: verifies all logs in one log directory of a stopped broker.
+//!
+//! The tool opens the logs as startup does, which may truncate a torn write, and then reads every batch (a
+//! *scrub*). It reports corrupt batches, and any *loss*: records that the log had synced to disk but no
+//! longer has. A loss is found by comparing the segment files with the log's checkpoint, a description of
+//! them that Ottla keeps in RocksDB. The report distinguishes three cases:
+//!
+//! - The log is *closed*: its files contradict the checkpoint, so they are left unchanged and are not used.
+//! - The log is *salvaged*: an operator has accepted the loss, and empty batches have replaced the records.
+//! - The log is usable but lacks its start or its end, which the broker tries to fetch from another replica.
+//!
+//! `ottla storage salvage` opens and verifies the logs with the same functions.
 
 use std::{
     fs,
@@ -82,14 +93,16 @@ pub(super) fn with_logs(
         let is_intact = problems.is_empty();
         let mut logs = loader.logs.into_logs();
         let result = work(&mut logs, problems);
-        // Keep the previous broker epoch only if nothing is lost, because it tells the controller that no
-        // record is missing.
+        // The clean-shutdown marker, which is written again below, contains the previous broker epoch, with
+        // which the broker tells the controller that it has lost no records (KIP-966). Keep the epoch only if
+        // that is still true.
         let epoch = if is_intact && logs.iter().all(|it| it.loss().is_none()) {
             dir.previous_broker_epoch()
         } else {
             None
         };
         logs.into_iter().try_for_each(Log::close)?;
+        // After a crash, write no marker, so that the broker still knows that its shutdown was unclean.
         if dir.was_clean() {
             dir.close(epoch.unwrap_or(-1))?;
         }
@@ -123,7 +136,8 @@ fn open(path: &Path, clock: Arc<dyn Clock>) -> Result<LogDir> {
     }
 }
 
-/// Verifies all batches, and shows the progress. Adds the problems that [`problems_of`] does not show.
+/// Verifies all batches, and shows the progress. The logs remember the corrupt ranges that this finds, for
+/// [`problems_of`]. Only errors that prevent reading a segment are added to `problems`.
 pub(super) fn verify_all(logs: &[Log], problems: &mut Vec<String>) -> Result<()> {
     let style = ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta} left")?;
     let bar = ProgressBar::new(logs.iter().map(|log| log.reader().size()).sum()).with_style(style);

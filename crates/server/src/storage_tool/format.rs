@@ -131,7 +131,8 @@ fn format(
     if metas.iter().all(Option::is_some) {
         outcome.say("All of the log directories are already formatted.");
     }
-    // A new node that joins a restored cluster must not protect the data less. See `join_check`.
+    // A new node that joins a cluster restored from a backup must not have weaker security settings, because
+    // it would expose the restored data. If they pass or are waived, a marker file records that below.
     let mut is_accepted = args.accept_settings;
     if formatted.is_none() && !args.standalone && !args.accept_settings {
         match super::join_check::check(config, &args.cluster_id) {

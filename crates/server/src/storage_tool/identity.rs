@@ -55,6 +55,8 @@ pub fn ensure_formatted(
 ) -> Result<NodeIdentity, String> {
     let ExaminedDirs { dirs, mut metas, cluster_id } = examine(config, format_all, cluster_id)?;
     let cluster_id = cluster_id.unwrap_or_else(|| show_id(random_id(rng)));
+    // A new node that joins a cluster restored from a backup must not have weaker security settings. If they
+    // could be compared now, that is recorded below, so that the check is not repeated.
     let is_compared = metas[0].is_none() && super::join_check::check(config, &cluster_id)?;
     add_missing_ids(&dirs, &mut metas, rng)?;
     let mut formatted = Vec::new();
@@ -260,7 +262,7 @@ fn in_use<'a>(dirs: &'a [String], metas: &[Option<MetaProperties>]) -> Result<Op
         let failed = |error: std::io::Error| format!("cannot list {dir}: {error}");
         for entry in std::fs::read_dir(dir).map_err(failed)? {
             let name = entry.map_err(failed)?.file_name();
-            // File systems create `lost+metas` themselves.
+            // File systems create `lost+found` themselves.
             if name != "meta.properties" && name != "lost+found" {
                 return Ok(Some(dir));
             }

@@ -1,8 +1,17 @@
-//! Keeps a node from joining a restored cluster if its settings protect the data less than the cluster's,
-//! because it would expose the restored data (docs/restore.md).
+//! Keeps a node with weaker security settings from joining a cluster that was restored from a backup in the
+//! tiered storage bucket (docs/restore.md).
 //!
-//! Each node is checked once: when it is formatted if it can read the bucket then, or else when it receives
-//! the metadata. A marker file records that the check has passed or was waived.
+//! Settings such as the authorizer, the super users, and TLS and authentication on the listeners come from
+//! each node's own files, so a restore cannot bring them back. A new node that lacks them would expose the
+//! restored data. The cluster's settings are therefore recorded, and each new node is compared with them
+//! once:
+//!
+//! 1. [`check`] runs when the node is formatted, and uses the backup in the bucket. The bucket's *claims*,
+//!    the objects that name the cluster that owns it, show whether this cluster was restored.
+//! 2. If that comparison was not possible, [`check_start`] runs when the node receives the metadata of a
+//!    restored cluster, and uses the settings that the restore has stored there.
+//!
+//! A marker file records that the check has passed, or was waived with `--accept-settings`.
 
 use std::{fs::File, path::Path, time::Duration};
 

@@ -1,4 +1,20 @@
 //! `ottla storage restore`: creates the first node of a new cluster from the bucket (docs/restore.md).
+//!
+//! An operator runs this instead of `format` after a cluster was lost. The tiered storage bucket holds that
+//! cluster's remote segments, and backups of its metadata, consumer offsets and compacted topics. The
+//! restored node is both broker and controller, and the only voter. Other nodes join it afterwards.
+//!
+//! 1. Check that the log directories are empty.
+//! 2. Read the [`Plan`], which lists everything that can be restored, and take over the ownership of the
+//!    bucket, so that the old cluster can no longer change it (`ownership`).
+//! 3. Write the restored consumer offsets and the bounds on schema ids to the bucket, in case the new cluster
+//!    is lost too.
+//! 4. Write the logs and the bootstrap metadata into a staging subdirectory of each log directory, and then
+//!    move them into place, so that an interrupted restore does not look complete (`dirs`).
+//!
+//! With `--dry-run`, the command only reads the plan and prints its summary. With `--test`, it creates a
+//! *restore test*: a temporary cluster with its own cluster id that only reads the bucket, so it skips the
+//! takeover and step 3, and the old cluster may keep running.
 
 mod dirs;
 mod ownership;
@@ -58,6 +74,8 @@ fn restore(
         dirs::check(&paths)?;
     }
     let (runtime, bucket) = open_bucket(args, config)?;
+    // The new cluster keeps the old cluster id, so the bucket tells them apart by their incarnation, which is
+    // the topic id of `__remote_log_metadata`.
     let incarnation = TopicId(random_id(rng));
     let read = || read_plan(&runtime, &bucket, args, config, clock.wall());
     let mut plan = match bucket.is_read_only() {
@@ -87,6 +105,8 @@ fn restore(
         return Ok(format!("{summary}This was a dry run: nothing was written.\n"));
     }
     if !args.test {
+        // Positions are where consumers resume, such as committed offsets. Ceilings are upper bounds on the
+        // schema ids in use, which another restore of the same backup must skip.
         runtime.block_on(plan.store_positions(&bucket, &target))?;
         runtime.block_on(plan.store_ceilings(&bucket))?;
     }
@@ -186,7 +206,11 @@ fn write(
     }
     with_bar("Writing partitions", |progress| plan.write_logs(target, &log_dirs, progress))?;
     download(&log_dirs)?;
+    // Close the directories with the broker epoch of the restored metadata, so that the controller sees a
+    // clean shutdown and needs no unclean election.
     log_dirs.into_iter().try_for_each(|dir| dir.close(BROKER_EPOCH)).map_err(|error| error.to_string())?;
+    // `read_plan` has already compared this node's security settings with the lost cluster's, so startup need
+    // not.
     super::join_check::accept(&paths[0])?;
     format::write_bootstrap_records(&paths[0], quorum, &plan.metadata(target))
 }

@@ -1,4 +1,16 @@
 //! `ottla storage salvage`: discards missing and corrupt records with the operator's consent (docs/adr/0081).
+//!
+//! A broker never skips records that it had synced to disk: it copies them from another replica, or waits. If
+//! no copy exists, the operator stops the broker and accepts the loss with this command. A *salvage* replaces
+//! the lost records with empty batches, so that all others keep their offsets and the log can be used again.
+//!
+//! Each selected log goes through these steps, and every change is shown and confirmed first:
+//!
+//! 1. If the log is *closed*, its missing offsets are filled and it is opened. A log is closed if its segment
+//!    files contradict its checkpoint (their description in RocksDB), for example because one was deleted.
+//! 2. If the log is open but is known to lack its newest records, as on a replaced disk, that loss is
+//!    recorded as accepted. This happens only if the command line names the partition.
+//! 3. All batches are verified, and the corrupt ones are discarded, one segment at a time.
 
 use std::{
     io::{self, Write},
@@ -52,19 +64,20 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    /// Opens the log if it is closed, which means that its files contradict their checkpoint, and then
-    /// removes its corrupt ranges.
+    /// Takes the steps listed in the module documentation for one log.
     fn salvage(&mut self, log: &mut Log, problems: &mut Vec<String>) -> Result<()> {
         let name = log.partition().clone();
         let is_named = !self.args.partitions.is_empty();
         let lacks_end = log.loss().is_some_and(LogLoss::lacks_end);
         if log.is_closed() {
+            // A closed `Log` is an empty stand-in. The salvage passes the real log to this loader, unless the
+            // operator declines.
             let opened = CollectingLoader::default();
             log.salvage(opened.begin(&name, log.topic_id()), &mut |plan| self.confirm(&name, plan))?;
             opened.into_logs().into_iter().for_each(|opened| *log = opened);
         } else if lacks_end && is_named && self.confirm(&name, &SalvagePlan::default()) {
-            // The replica then no longer marks itself ineligible for leadership, so that Kafka's controllers
-            // can elect it.
+            // While its loss is not accepted, such a replica marks itself ineligible for leadership.
+            // Accepting it ends that, so that Kafka's controllers can elect the replica.
             log.set_loss(Some(LogLoss::salvaged(log.loss(), None, log.log_end())))?;
         }
         verify_all(std::slice::from_ref(log), problems)?;

@@ -1,8 +1,18 @@
-//! All share sessions and share partitions of this broker.
+//! [`Deliveries`] holds all share sessions of this broker and the loaded share partitions that it leads. The
+//! request handlers call it for ShareFetch and ShareAcknowledge, and the broker reports closed connections
+//! and new metadata to it. Fetching, loading and monitoring are further methods of the type, in other
+//! modules.
 //!
-//! Groups with a retry backoff or per-key ordering need extra memory in two ways, each of which gets half of
-//! [`MemoryPool::ShareGroups`]: for the state of their *waiting* records, and for a cache of *unpacked* batches,
-//! from which single records are redelivered (see [`crate::excerpts`]).
+//! Ottla lets a group use a retry backoff or per-key ordering, which Kafka does not have. Such groups need
+//! extra memory for two purposes, each of which gets half of [`MemoryPool::ShareGroups`]:
+//!
+//! - The state of their *waiting* records, which wait for a backoff or for an earlier record with their key.
+//! - A cache of *unpacked* (decompressed) batches, because these groups return to the same batch many times
+//!   for single records (see [`crate::excerpts`]).
+//!
+//! A share partition stops growing when the first half runs out. A state that is loaded from the share
+//! coordinator, however, already has its size. If that is too large, it counts as *excess*, and the cache
+//! shrinks to make up for it.
 
 use std::{
     collections::HashMap,
@@ -59,7 +69,7 @@ pub struct DeliveryDependencies {
     pub runtime: Handle,
 }
 
-/// The share partitions of each group.
+/// The share partitions of each group, each of which is loading, loaded, or has failed to load.
 pub(crate) type Slots = HashMap<Arc<str>, HashMap<TopicPartitionId, Slot>>;
 
 /// Serves the share groups that fetch from this broker.
@@ -127,7 +137,8 @@ impl Deliveries {
         let max_sessions = self.dependencies.replicas.config().share.max_sessions;
         let max_bytes = self.dependencies.replicas.config().memory.of(MemoryPool::ShareSessions);
         let selection = lock(&self.sessions).fetch(member, fetch, max_sessions, max_bytes)?;
-        // An administrator may have changed the offsets while the group was empty.
+        // An administrator may have reset the offsets while the group was empty, so verify the loaded share
+        // partitions against the share coordinator before the first member gets records.
         if selection.is_first {
             each(&self.loaded_of_group(&member.group), LoadedSharePartition::check_state);
         }

@@ -1,8 +1,20 @@
 //! Serves a ShareFetch request: acquires records, and long-polls while there are none.
 //!
-//! A fetch is a loop of *attempts*, each of which is one pass over the session's partitions. An attempt has a
-//! work budget, so that it yields to other tasks even if it must read many batches that have nothing to
-//! deliver.
+//! A fetch is a loop of *attempts*, each of which is one pass over the session's partitions:
+//!
+//! 1. Look up the share partition's [`Slot`], which says whether its state has been loaded from the share
+//!    coordinator. The first lookup starts that load.
+//! 2. Ask the state machine ([`SharePartition`]) which offset it needs, read that batch from the log, and
+//!    offer it to the state machine, which locks the deliverable records. Repeat until the fetch has enough.
+//! 3. Add each batch with acquired records to the response. A group with a retry backoff or per-key ordering
+//!    may instead get an *excerpt*, a copy of the batch with only the acquired records.
+//!
+//! If an attempt finds nothing, the fetch waits for new records in a log, a change in a share partition, the
+//! end of a load, or its deadline.
+//!
+//! An attempt may have to read many batches that have nothing to deliver, such as those of aborted
+//! transactions. It therefore has a work budget. When that runs out without any records, the fetch yields to
+//! other tasks and then continues without waiting.
 
 use std::{pin::pin, sync::Arc};
 
@@ -113,8 +125,8 @@ impl Deliveries {
         fetch: &Fetch,
     ) -> Result<Vec<(TopicPartitionId, PartitionDelivery)>, ErrorCode> {
         let is_long = fetch.partitions.len() > FEW_PARTITIONS;
-        // The first attempt does not register for wakeups, so a fetch that finds records immediately avoids
-        // that cost.
+        // The number of failed partitions in the first attempt, or `None` until that has run. The first
+        // attempt does not register for wakeups, so a fetch that finds records immediately avoids that cost.
         let mut first_errors = None;
         loop {
             let poll = LongPoll::new(1);
@@ -194,8 +206,8 @@ impl Deliveries {
                 attempt.results.push((*partition, delivered));
             }
         }
-        // If the session ended during the attempt, closing it has not released the records that were acquired
-        // afterward.
+        // Closing a session releases the member's records. If that happened during this attempt, the records
+        // that were acquired afterward are still locked, and must be released here.
         let session = if attempt.has_records {
             lock(&self.sessions).check(&fetch.member, fetch.request)
         } else {
@@ -222,6 +234,8 @@ impl Deliveries {
         let mut outgoing = ResponseRecords::default();
         let result = self.offer_batches(share_partition, &mut acquisition, attempt, &mut outgoing);
         let records = outgoing.finish();
+        // This is the record's last delivery before the delivery limit. Add no other records, because one of
+        // them could make the consumer fail.
         if acquisition.is_last_attempt() {
             attempt.records_left = 0;
         }

@@ -1,7 +1,22 @@
-//! Loads a share partition from its share coordinator.
+//! Loads a share partition from its share coordinator, when a group first fetches from a partition that this
+//! broker leads.
 //!
-//! The first fetch starts the load in a background task, and a [`Slot`] holds its status. After a failure,
-//! the slot is cleared following a short delay, so that a later fetch tries again.
+//! The load runs in a background task, and fetches see its status in a [`Slot`]. A slot is created as
+//! `Loading`, once the [`LoadScheduler`] admits the load, and continues according to the outcome:
+//!
+//! | Outcome | Slot |
+//! |---|---|
+//! | Success | `Loaded`, until the share partition is closed |
+//! | Retriable error | stays `Loading`, and is removed after a delay |
+//! | Other error | `Failed`, and is removed after a delay |
+//! | No memory for the state | stays `Loading`, and is removed after a longer delay |
+//!
+//! After a removal, the next fetch starts a new load.
+//!
+//! Memory matters for groups with a retry backoff or per-key ordering, whose state can have far more
+//! unfinished records than the lock limit. Such a state may be larger than this broker would have let it
+//! grow. It is then charged to `excess_bytes`, and further large states are refused while that exceeds its
+//! limit.
 
 mod scheduler;
 
@@ -86,8 +101,8 @@ impl Deliveries {
         let began = Instant::now();
         let Some((loaded, permit)) = permit.run(self.load(&key, &replica)).await else { return };
         match loaded {
-            // The share partitions that hold the excess memory cannot grow, so this wait ends as their groups
-            // make progress.
+            // The state is large, and other large states have used up the allowance for excess memory. Those
+            // cannot grow, so the memory becomes free as their groups make progress.
             Ok(core) if core.needs_memory() && !self.reserve_excess(core.memory()) => {
                 drop((core, permit));
                 if self.load_warnings.warns(self.dependencies.clock.ticks()) {
@@ -157,6 +172,8 @@ impl Deliveries {
         history: LeaderEpochHistory,
     ) -> Result<StoredState, ErrorCode> {
         let store = &self.dependencies.state_store;
+        // Missing state counts as lost only if the partition is assigned to a member, because the group
+        // coordinator initializes the state before it assigns a partition.
         let read = store.read(key, epoch, history.clone()).await.map_err(|error| error.code);
         if !read.as_ref().is_err_and(|code| is_missing(*code))
             || !self.dependencies.groups.has_assigned(key).await
@@ -175,6 +192,8 @@ impl Deliveries {
         store.read(key, epoch, history).await.map_err(|error| error.code)
     }
 
+    /// Reads the persisted state and builds the state machine from it. The request includes the log's leader
+    /// epochs, from which the share coordinator detects state about records that the log has lost.
     async fn load(&self, key: &ShareKey, replica: &Replica) -> Result<SharePartition, ErrorCode> {
         let (epoch, history) = replica.leader_epochs(LeaderEpochHistory::of)?;
         let stored = self.read_state(key, replica, epoch, history).await?;
@@ -195,8 +214,8 @@ impl Deliveries {
         Ok(core)
     }
 
-    /// Applies `share.auto.offset.reset`. After a restore, which may have lost the group's start offset, the
-    /// group starts at the earliest offset instead.
+    /// Applies `share.auto.offset.reset`. For a while after the cluster was restored from a backup, which may
+    /// have missed the group's start offset, the group starts at the earliest offset instead.
     fn first_offset(&self, replica: &Replica, settings: &DeliverySettings) -> Result<Offset, ErrorCode> {
         // -1 stands for no current leader epoch.
         let find = |query| replica.list_offset(query, Isolation::Uncommitted, -1).map(|found| found.offset);

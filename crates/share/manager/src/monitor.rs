@@ -1,12 +1,19 @@
 //! Monitors the share partitions that this broker leads but has not loaded (ADR 0063).
 //!
-//! A share partition is loaded by its first fetch, so the backlog of a group without consumers would be
-//! missing from the metrics and the console. A background task therefore finds these share partitions through
-//! the group coordinators and reads their persisted state. It loads one only if dead letters are pending,
-//! because a load would set the start offset of a new group and mark its state as used.
+//! A share partition is loaded into memory by its first fetch, so the backlog of a group without consumers
+//! would be missing from the metrics and the console. A background task therefore keeps a *status* for each
+//! unloaded share partition: its offsets and record counts, or the error that prevents reading them. Each
+//! iteration of the task does the following:
 //!
-//! Each query of all group coordinators is a *round*. Rounds run periodically, and whenever this broker's
-//! leaderships change.
+//! 1. If memory is short, it unloads the idle share partitions of groups without sessions.
+//! 2. Once a minute, and whenever this broker's leaderships have changed, it runs a *round*: it asks all
+//!    group coordinators which share groups use the partitions that this broker leads.
+//! 3. It reads the persisted state from the share coordinator, for the share partitions that have appeared,
+//!    disappeared or been unloaded, and after the periodic round for all others too.
+//! 4. It drops cache entries and counters that are no longer used.
+//!
+//! The task does not simply load the share partitions, because a load would set the start offset of a new
+//! group and mark its state as used. It loads one only if dead letters are pending.
 
 mod groups;
 
@@ -202,8 +209,9 @@ impl Deliveries {
         if summary.start == UNKNOWN_START {
             return Ok(None);
         }
-        // A read with the persisted leader epoch has no side effects. It is fenced after an offset reset, but
-        // then the state has no batches and the summary is enough.
+        // A read normally fences earlier leaders, but one with the persisted leader epoch has no side
+        // effects. After an offset reset the share coordinator rejects it as fenced, but then the state has
+        // no batches and the summary is enough.
         let stored = match store.read(key, summary.leader_epoch.max(0), LeaderEpochHistory::default()).await {
             Err(error) if error.code == ErrorCode::FENCED_LEADER_EPOCH => {
                 StoredState { state_epoch: summary.state_epoch, start: summary.start, batches: Vec::new() }

@@ -1,9 +1,21 @@
-//! The driver of one loaded share partition. It holds the state machine under a lock, together with the
-//! fetches and acknowledgements that are waiting for it.
+//! Runs the delivery state machine ([`SharePartition`]) of one share partition on the partition's leader,
+//! from the time its state is loaded from the share coordinator until it is *closed*, that is, dropped from
+//! memory.
+//!
+//! The state machine does no I/O. Fetches, acknowledgements, timers and metadata updates all modify it
+//! through `LoadedSharePartition::change`, which takes the lock and then starts whatever has become due: a
+//! state write, dead letters (both in `tasks`), the timer, or the wakeup of waiting fetches.
 //!
 //! An administrator can reset or delete the state at the share coordinator without this broker noticing. A
-//! *check* therefore compares it with the state in memory, periodically and when a group opens its first
-//! session.
+//! *check* therefore compares it with the state in memory, once a minute and when a group opens its first
+//! session. Deliveries pause during a check.
+//!
+//! The share partition is closed when the broker loses the leadership, a check finds the state replaced, or
+//! the share coordinator rejects a write. An idle one may also be closed to free memory, or in place of a
+//! check. The next fetch loads it again.
+//!
+//! With a retry backoff or per-key ordering, many records can be *waiting*, for their backoff or for an
+//! earlier record with their key. Their state is charged to a broker-wide memory limit (see `count_memory`).
 
 mod tasks;
 
@@ -76,8 +88,8 @@ struct State {
     write_error: Option<ErrorCode>,
     /// This share partition's contribution to [`Deliveries::waiting_bytes`].
     bytes: usize,
-    /// Its contribution to `excess_bytes`, as long as the loaded state is larger than this broker would have
-    /// let it grow.
+    /// Its contribution to [`Deliveries::excess_bytes`]. Set only while the state that was loaded from the
+    /// share coordinator is larger than this broker's memory limit would have let it grow.
     excess: Option<usize>,
 }
 
@@ -255,8 +267,9 @@ impl LoadedSharePartition {
         self.finish_close(state, error);
     }
 
-    /// Completes a close: releases the memory and the slot, hands the share partition to the monitor, fails
-    /// the waiting acknowledgements with `error`, and wakes the waiting fetches.
+    /// Completes a close: releases the memory, removes the share partition from [`Deliveries`], lets the
+    /// monitor of unloaded share partitions report its backlog from now on, fails the waiting
+    /// acknowledgements with `error`, and wakes the waiting fetches.
     fn finish_close(&self, state: Option<State>, error: ErrorCode) {
         let Some(state) = state else { return };
         self.deliveries.waiting_bytes.fetch_sub(state.bytes, Relaxed);

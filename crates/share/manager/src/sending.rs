@@ -1,5 +1,17 @@
-//! Chooses the bytes that a member gets for its acquired records: stored batches, or
-//! [excerpts](crate::excerpts) of them, which contain only the acquired records.
+//! Chooses the bytes that a ShareFetch response carries for the acquired records.
+//!
+//! Normally these are the stored batches, as in Kafka. A group with a retry backoff or per-key ordering,
+//! however, often acquires only a few records of a batch at a time, and would receive the same batch again
+//! and again. For such a group, the fetch calls `Deliveries::excerpt`, which may build an
+//! [excerpt](crate::excerpts): an uncompressed batch with only the acquired records. There are three cases:
+//!
+//! - A *tiny* batch, whose header is a large part of its size, is turned into an excerpt, so that
+//!   [`ResponseRecords`] can join consecutive excerpts under one header.
+//! - If most of a batch was acquired, the stored batch is sent.
+//! - Otherwise the batch is *unpacked* (decompressed into small pieces) and cached, so that this excerpt and
+//!   later ones can be built without decoding the whole batch again.
+//!
+//! The stored batch is also sent whenever an excerpt cannot be built.
 
 use std::{
     ops::Range,
@@ -91,8 +103,8 @@ impl Deliveries {
         }
         let BatchHeader { base_offset, crc, partition_leader_epoch: leader_epoch, .. } = *header;
         let count: i64 = acquired.iter().map(|offsets| offsets.end - offsets.start).sum();
-        // Send the stored batch if the fetch has acquired most of it. Among first deliveries, that can happen
-        // only once per batch.
+        // Send the stored batch if the fetch has acquired more than half of it. Unless records are
+        // redelivered, this sends the batch at most once.
         if 2 * count > header.next_offset() - base_offset {
             return None;
         }
@@ -104,6 +116,7 @@ impl Deliveries {
         }
         *work += header.size_in_bytes();
         self.counts.unpacked_batches.add(1);
+        // The cache gives up the memory by which loaded share partitions exceed their own limit.
         let max_bytes = self.half_of_memory.saturating_sub(self.excess_bytes.load(Relaxed));
         let unpack = |batch: &Batch| {
             // The excerpt gets a new checksum, which must not hide corruption of the stored batch.

@@ -228,8 +228,10 @@ impl ProducerTable {
         Ok(AppendDecision::Append)
     }
 
-    /// Looks for a duplicate of `batch` in this table, which is an older version of the one that rejected the
-    /// batch with `refusal`. Applies only if the batch's sequence is behind the producer's last one.
+    /// Looks for a duplicate of `batch` in this table, which holds batches from an earlier leader epoch,
+    /// after the current table has rejected the batch with `refusal`. This finds retries that are older than
+    /// the producer's last five batches, which occur if requests were stuck at a paused former leader.
+    /// Applies only if the batch's sequence is behind the producer's last one.
     pub fn find_older_duplicate(
         &self,
         batch: &BatchInfo,
@@ -268,9 +270,10 @@ impl ProducerTable {
         appended: Millis,
     ) -> Option<AbortedTransaction> {
         if let Some(limit) = reset_limit(batch.producer_id, batch.epoch) {
-            // The reserved producer of the reset marker is still added to the table below. Logs assume that
-            // an empty table is also valid for earlier offsets, so an empty table would hide the loss of this
-            // marker.
+            // This is a producer reset marker, which makes the partition forget all producers below `limit`.
+            // Its own reserved producer id is still added below, so that the table is not empty. An empty
+            // snapshot is taken to mean that no producer has ever written, and stays valid after a
+            // truncation, so it would keep the reset in effect even if the marker were removed.
             self.reset_below(limit);
         }
         let mut state = self.get(batch.producer_id).unwrap_or_else(|| ProducerState::new(batch.epoch));

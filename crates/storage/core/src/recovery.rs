@@ -1,11 +1,21 @@
 //! Decides where a log ends after a restart, and whether it has lost records (docs/adr/0081).
 //!
-//! A crash may lose records that were never synced. That is expected, and the log simply ends earlier.
-//! Missing records that had been synced are a [`LogLoss`]. The recovery point separates the two cases.
+//! At startup, the storage layer verifies the segment files, and passes the results to [`plan_recovery`]
+//! together with what the log should contain. That expectation usually comes from the log's *checkpoint*, a
+//! description of its segments and its recovery point that Ottla keeps in RocksDB.
+//!
+//! A crash may lose records after the recovery point, which were never synced. That is expected: the log ends
+//! at the first torn write or missing range, and later segments are dropped. Missing records before the
+//! recovery point are a [`LogLoss`]:
+//!
+//! - If only the oldest segments are missing, the log starts later (`Start`).
+//! - Otherwise, if no file has any data, the log is empty, as on a new disk (`End`).
+//! - Otherwise the log is `Closed`: its files stay unchanged and unused until the missing ones are restored,
+//!   the partition is replicated again, or an operator accepts the loss. The latter is a *salvage*, which
+//!   fills the missing offsets with empty batches.
 //!
 //! A *gap* is a range of offsets between two segments that neither contains. Compaction leaves legitimate
-//! gaps, and [`GapPolicy`] tells them from lost files. In a *salvage*, an operator accepts a loss, and the
-//! gaps are filled with empty batches.
+//! gaps, and [`GapPolicy`] tells them from lost files.
 
 mod loss;
 mod markers;
@@ -113,18 +123,22 @@ pub fn plan_recovery(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> Re
 }
 
 /// Returns the number of leading segments that belong to the log, and the ranges of missing offsets among
-/// them.
+/// them. `end` is the offset that the previous segments have reached, and `missing` the first one that the
+/// log needs after them.
 fn usable_segments(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> (usize, Vec<Range<Offset>>) {
     let mut end = Offset::MIN;
     let mut after_torn = false;
     let mut gaps = Vec::new();
     for (index, segment) in segments.iter().enumerate() {
-        // A power failure has brought back a file that a truncation had removed.
+        // A power failure has brought back a file that a truncation had removed. It begins within the
+        // previous segment, and has no valid batch.
         let overlaps = segment.base < end && segment.torn && segment.empty;
         let missing = end.max(expected.start);
         let is_gap =
             segment.base > missing && (after_torn || !is_legitimate_gap(expected, missing, segment.base));
         let is_torn = after_torn && segment.base > expected.start;
+        // If everything from here on was unsynced, a torn write or a gap is an effect of the crash, and ends
+        // the log. Otherwise the gap is recorded as lost offsets.
         let may_truncate = missing >= expected.synced;
         if overlaps || may_truncate && (is_torn || is_gap && expected.gaps == GapPolicy::Known) {
             return (index, gaps);
@@ -142,8 +156,8 @@ fn usable_segments(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> (usi
 fn is_legitimate_gap(expected: &ExpectedLog, from: Offset, to: Offset) -> bool {
     let is_far = to.saturating_sub(from) >= FAR;
     match expected.gaps {
-        // The checkpoint also lists the far gaps among the synced records, so any other one is a lost
-        // segment.
+        // Each segment's `end` already includes the gaps that the checkpoint lists, even the far ones. A
+        // remaining gap among the synced records is therefore a lost segment.
         GapPolicy::Known => is_far && from >= expected.synced,
         GapPolicy::NormalUpTo(normal) => is_far || to <= normal,
     }

@@ -1,4 +1,15 @@
-//! The state of a tiered log, whose older records are in remote storage (KIP-405).
+//! The types in which a log and tiered storage (KIP-405) exchange the state of a partition whose older
+//! records are only in remote storage.
+//!
+//! A replica needs the leader epochs and the producer state of those records, but cannot rebuild them from
+//! its local segments. That state therefore travels with the remote segments:
+//!
+//! - When the leader uploads a segment, it includes the [`SegmentEndState`], the state at the segment's end.
+//! - A replica whose local log begins after remote segments gets the state at that point as a
+//!   [`RemotePrefix`].
+//! - A [`Lineage`] describes a replica's log by its offsets and leader epochs. It tells which remote segments
+//!   belong to the log, because remote storage may also hold segments whose records a later leader has
+//!   replaced.
 
 use std::ops::Range;
 
@@ -90,12 +101,15 @@ impl SegmentEndState {
 }
 
 impl ProducerTable {
-    /// Adds missing entries to the `aborted` transactions of a read that ends at `read_end`, in a remote
-    /// segment that ends at `copy_end`. This table must be that segment's [`SegmentEndState::producers`].
+    /// Completes the list of `aborted` transactions for a `read_committed` fetch from a remote segment, so
+    /// that the consumer skips all aborted records. The read ends at `read_end`, and the segment at
+    /// `copy_end`. This table must be that segment's [`SegmentEndState::producers`].
     ///
-    /// Only stable segments are uploaded, so every transaction that is open in this table was aborted. The
-    /// remote segment with the marker may not list it, if it was uploaded by a replica that resynced after a
-    /// deletion. The marker's offset is then unknown, and `copy_end` is used instead.
+    /// A transaction is listed in the segment that has its abort marker, which can be a later one. That entry
+    /// may be missing if the later segment was uploaded by a replica that had replicated the log again after
+    /// a deletion. This table still shows the transaction: only segments below the last stable offset are
+    /// uploaded, and committed transactions are not recorded as open, so every transaction that is open here
+    /// was aborted. Its marker's offset is unknown, so `copy_end` is used instead.
     pub fn complete_aborted(
         &self,
         copy_end: Offset,

@@ -1,8 +1,18 @@
-//! Waits until a change of ACLs or SCRAM users has reached the backup (docs/adr/0045).
+//! Delays the response to a change of ACLs or SCRAM users until the change has reached the cluster's backup
+//! in object storage (docs/adr/0045).
 //!
 //! A restore from an older backup would bring revoked access back, so a revocation is only reported as
-//! successful once it is in the bucket. The metadata backup may be written by another broker, so this node
-//! polls the object that a restore would read.
+//! successful once it is in the bucket. The metadata backup is written by the leader of
+//! `__remote_log_metadata-0`, which may be another broker. The node that handles the request therefore calls
+//! [`AccessBackup::confirm`], which takes these steps:
+//!
+//! 1. It catches up with the active controller, so that its own metadata image contains the change.
+//! 2. It polls the newest metadata object in the bucket, which is the one that a restore would read.
+//! 3. It returns once that object has reached the image's metadata offset, or has the same ACLs and users and
+//!    was taken after the state that the request changed.
+//!
+//! The backup is identified by the `incarnation`, the topic id of `__remote_log_metadata`, which is new after
+//! each format and each restore of the cluster.
 
 use std::{
     sync::{
@@ -46,11 +56,13 @@ impl AccessSnapshot {
         Self { offset: image.position.offset, security: Arc::clone(&image.security) }
     }
 
-    /// True if this backed-up state is `committed` or a later one. `newest` is this node's metadata offset.
+    /// True if this backed-up state is `committed` or a later one. `changed_after` is the metadata offset
+    /// just before the change, and `newest` is this node's current metadata offset.
     ///
-    /// An equal state at or before `changed_after` does not count, because a pending backup that contains the
-    /// grant may still replace it. An offset beyond `newest` proves nothing, because the cluster's metadata
-    /// may have been rolled back.
+    /// Equal ACLs and users are not enough if they were backed up at or before `changed_after`. For example,
+    /// if access is granted and then revoked, the backup from before the grant looks right, but a backup with
+    /// the grant may still be on its way to replace it. An offset beyond `newest` proves nothing, because the
+    /// cluster's metadata may have been rolled back.
     fn includes(&self, committed: &Self, changed_after: Offset, newest: Offset) -> bool {
         (committed.offset..=newest).contains(&self.offset)
             || (self.offset > changed_after && same_acls_and_users(&self.security, &committed.security))
@@ -68,8 +80,8 @@ pub struct AccessBackup {
     config: Arc<BrokerConfig>,
     image: Arc<ImageCell>,
     controller: Option<ActiveController>,
-    /// The metadata offset just before the last change that waited here. It is kept because a client's retry
-    /// of that change needs the same offset.
+    /// The metadata offset just before the last change that waited here. It is kept for a client's retry of
+    /// that change, which finds the change already applied and so cannot tell when it happened.
     changed_after: AtomicI64,
     /// Lets only one change at a time read the bucket, so that the others can reuse its download.
     reader: Mutex<Option<Reader>>,
@@ -190,8 +202,8 @@ impl Reader {
         }
     }
 
-    /// Returns the newest backed-up state. The second copy of the metadata need not be checked, because it is
-    /// written first.
+    /// Returns the newest backed-up state. The metadata is stored twice, but `BackupSection::MetadataCopy`
+    /// need not be checked, because it is written before the object that is read here.
     async fn newest(&mut self, incarnation: TopicId) -> Result<Option<&AccessSnapshot>, String> {
         let dir = one_backup(self.bucket.prefix(), incarnation);
         let objects = self.bucket.list(&dir).await.map_err(|error| error.to_string())?;

@@ -1,10 +1,18 @@
-//! Stores upper bounds (*ceilings*) for schema ids in the bucket, so that a restored cluster never reuses an
-//! id (docs/adr/0075).
+//! Stores upper bounds (*ceilings*) for schema ids in the bucket, so that a cluster that is restored from a
+//! backup never reuses an id (docs/adr/0075).
 //!
-//! The schema registry reserves ids in the cluster metadata, but the metadata backup lags behind. The
-//! registry therefore stores a ceiling before it makes a reservation that needs it, which is independent of
-//! any backup. Ceilings are multiples of half a million, so only one id in half a million has to wait for the
+//! Before the schema registry assigns an id, it records it in the cluster metadata, which is called a
+//! *reservation*. The metadata backup lags behind, so a restore would not know the newest reservations. The
+//! registry therefore first calls [`IdCeilings::store_for`], which makes sure that the bucket has a ceiling
+//! above the id, and a restored cluster continues above the highest ceiling. A ceiling is an empty object
+//! with a multiple of half a million in its name, so only one id in half a million has to wait for the
 //! bucket.
+//!
+//! Each broker also runs a background task ([`IdCeilings::start`]) that stores the ceilings of the existing
+//! reservations, because these can be older than the bucket, and objects can get lost.
+//!
+//! Only one cluster at a time, the bucket's *owner*, may write to it. A restored cluster takes over by
+//! writing a *claim* object, and `confirm_claim` checks that the newest claim still names this cluster.
 
 pub(crate) mod ceiling;
 
@@ -43,7 +51,8 @@ pub struct IdCeilings {
 }
 
 impl IdCeilings {
-    /// Returns `None` in a restore test, and for a broker that has neither a bucket nor backups.
+    /// Returns `None` in a restore test (a trial restore that only reads the bucket), and for a broker that
+    /// has neither a bucket nor backups.
     #[must_use]
     pub fn new(config: &BrokerConfig, tiering: Option<Arc<Tiering>>, image: Arc<ImageCell>) -> Option<Self> {
         let is_needed = match &tiering {
@@ -83,7 +92,8 @@ impl IdCeilings {
         let mut pause = FIRST_PAUSE;
         loop {
             let image = images.until(|image| !needed(image).is_empty()).await;
-            // A listed ceiling does not count as stored, because another cluster may own the bucket.
+            // The listing is only used to find lost ceilings. A ceiling that is listed but was not stored by
+            // this process is written anyway, because only that confirms that this cluster owns the bucket.
             if let Ok(listed) = list(tiering.bucket()).await {
                 self.stored.lock().retain(|ceiling| listed.contains(ceiling));
             }
@@ -110,7 +120,8 @@ impl IdCeilings {
             let has_used_bucket = self.image.get().topic(REMOTE_METADATA_TOPIC).is_some();
             return if has_used_bucket { Err(NO_STORE.to_owned()) } else { Ok(()) };
         };
-        // A cluster can only own the bucket once it has `__remote_log_metadata`.
+        // A cluster can only own the bucket once it has `__remote_log_metadata` (the catalog), so request the
+        // creation of that topic.
         tiering.want_catalog();
         tiering.owner().confirm_claim().await?;
         put(tiering.bucket(), &missing).await?;

@@ -1,9 +1,23 @@
-//! The task that periodically writes this broker's parts of the backup.
+//! The task that periodically writes this broker's share of the cluster's backup to the bucket.
 //!
-//! The task runs one *round* per backup interval. Every broker writes its settings, log start offsets and log
-//! end offsets, and the consumer positions in the partitions of `__consumer_offsets` that it leads. The
-//! leader of `__remote_log_metadata-0` also writes the metadata. Each of these *parts* is a
-//! [`BackupSection`], and a round only uploads those that have changed.
+//! The backup consists of *parts* ([`BackupSection`]), each with one writer at a time. Each write of a part
+//! creates a new object, a *generation*, and the newest one is current. The task runs one *round* per backup
+//! interval, in which it confirms that this cluster still owns the bucket, lists the backup, and uploads
+//! those of these parts that have changed, in this order:
+//!
+//! | Part | Contents |
+//! |---|---|
+//! | `Settings` | this broker's topic defaults and security settings |
+//! | `Starts` | the log start offsets of the tiered partitions that it leads or has led |
+//! | `Offsets` | the *positions* (committed offsets) in each `__consumer_offsets` partition that it leads |
+//! | `Sources` | the last stable offsets of its compacted partitions, for rewinding Kafka Connect |
+//! | `Ends` | its log end offsets, which tell a restore whether the output for those positions survived |
+//! | `MetadataCopy`, `Metadata` | the cluster metadata, if it leads `__remote_log_metadata-0` |
+//! | `Valid` | the names of its objects that are still current; written in every round |
+//!
+//! The round ends by deleting old generations. Between rounds, `early` writes the changes that clients wait
+//! for. Each *incarnation* of a cluster, its lifetime from a format or a restore on, has its own backup,
+//! which is named after the topic id of `__remote_log_metadata`.
 
 mod early;
 mod generations;
@@ -86,7 +100,9 @@ async fn run(deps: BackupDependencies) {
             if state.incarnation != incarnation {
                 state = WriterState { incarnation, since: at, ..WriterState::default() };
             }
-            // Groups' first commits in a topic wait for the backup. Dropping `waiting` below releases them.
+            // The response to a group's first commit in a topic is delayed until the commit is backed up.
+            // This round stores the commits that are waiting now, and dropping `waiting` below releases their
+            // responses.
             let waiting = deps.groups.first_commits().take();
             let round = Box::pin(round(&deps, &mut state, at));
             let outcome = match run_while(|| deps.replicas.has_session(), round).await {
@@ -113,14 +129,14 @@ async fn run(deps: BackupDependencies) {
 #[derive(Default)]
 struct WriterState {
     incarnation: TopicId,
-    /// Wall-clock time of the first round. Later objects with this broker's epochs were written by this
-    /// process.
+    /// Wall-clock time of the first round. An object that is newer and has this broker's leader epoch was
+    /// written by this process, so it can be deleted without checking for a newer format.
     since: Millis,
     /// The newest object of each part, with the hash of its entries.
     written: HashMap<BackupSection, (BackupObjectName, u64)>,
     /// Log start offsets, including those of partitions that this broker no longer leads, because their new
-    /// leaders may not have written them yet. `None` until the offsets from before the last restart have been
-    /// read.
+    /// leaders may not have written them yet. `None` until the offsets that this broker wrote before its last
+    /// restart have been read from the bucket.
     starts: Option<LogStarts>,
     /// True if the backup has metadata, from any broker. A restore needs it.
     has_metadata: bool,
@@ -314,6 +330,7 @@ impl<'a> Round<'a> {
         epoch: LeaderEpoch,
         state: &mut WriterState,
     ) -> Result<(), String> {
+        // If the cluster's metadata was rolled back, for example, it must not replace the newer backup.
         if let Some(reason) = self.deps.owner.hold() {
             return Err(format!("the metadata backup is not updated, because {reason}"));
         }

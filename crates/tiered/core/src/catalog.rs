@@ -1,5 +1,14 @@
-//! The catalog: an in-memory view of the remote segments of all partitions, built from the records of
-//! `__remote_log_metadata`.
+//! The catalog: an in-memory view of the remote segments of all partitions, which each broker builds from the
+//! records of `__remote_log_metadata`.
+//!
+//! A segment moves through Kafka's states `CopyStarted`, `CopyFinished`, `DeleteStarted` and
+//! `DeleteFinished`, and is forgotten in the last one. What remains of the deleted segments is one offset per
+//! partition, the *deleted end*. A new leader may not have learned how far its predecessor advanced the log
+//! start, and this offset tells it that the missing segments were deleted rather than lost.
+//!
+//! Some segments are deleted although the log start has not passed them, for example after they were uploaded
+//! again. Such a deletion is a *retirement*. Its record has the broker id -1, and leaves the deleted end
+//! unchanged.
 
 mod entries;
 mod entry;

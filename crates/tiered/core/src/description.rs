@@ -52,7 +52,8 @@ pub struct TopicDescription {
     pub inherited: BTreeMap<String, String>,
     /// Id of the cluster.
     pub cluster_id: String,
-    /// Topic id of that cluster's `__remote_log_metadata`.
+    /// Topic id of that cluster's `__remote_log_metadata`. A restore keeps the cluster id, so this tells a
+    /// restored cluster from the original.
     #[serde(with = "id_as_text")]
     pub incarnation: TopicId,
     /// Offset in that cluster's metadata log, which tells whether the description or a backup is newer.

@@ -7,7 +7,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The format version of claims, heartbeats and descriptions.
+/// The format version of the JSON objects in the bucket: ownership claims, broker heartbeats and topic
+/// descriptions.
 const JSON_FORMAT: u32 = 1;
 
 /// Checks that this release knows the format `version` of the object `name`.

@@ -1,9 +1,19 @@
 //! Decides which cluster owns a bucket (docs/adr/0039).
 //!
 //! A restored cluster has the same topic ids as the original, so if both were running, each would delete
-//! objects that the other needs. To prevent that, a bucket has a single owner. Each change of ownership adds
-//! a [`Claim`] object with the next generation number, and the claim with the highest generation names the
-//! current owner.
+//! objects that the other needs. To prevent that, a bucket has a single owner, and brokers check that their
+//! cluster is the owner before they change the bucket.
+//!
+//! - An *incarnation* is the life of a cluster from one format or restore on. A restore keeps the cluster id,
+//!   so incarnations are told apart by the topic id of their `__remote_log_metadata`.
+//! - A [`Claim`] is an object that names an incarnation as the owner. Each change of ownership adds a claim
+//!   with the next number, its *generation*, and the highest one counts. Each uploaded segment records the
+//!   generation of its uploader.
+//! - A claim's *parent* is the generation whose logs the new owner continues. The parents form a tree: if
+//!   generations 2 and 3 were both restored from 1, they may have different records at the same offsets. The
+//!   [`History`] of 3 then consists of 3 and 1, and restores and repairs ignore the segments of 2.
+//! - A *restore test* is a temporary cluster that is restored while the owner keeps running. It only reads
+//!   the bucket, and writes no claim.
 
 mod heartbeat;
 #[cfg(test)]
@@ -49,7 +59,8 @@ pub enum OwnerObject {
     Claim(Generation),
     /// The newest [`Heartbeat`] of a broker.
     Heartbeat(Generation, NodeId),
-    /// An empty object that suspends all deletions, because the owner's metadata was rolled back.
+    /// An empty object that suspends all deletions in this generation, because the owner's metadata was
+    /// rolled back and may have outdated retention settings.
     Hold(Generation),
 }
 
@@ -235,7 +246,8 @@ impl Claims {
         history
     }
 
-    /// Returns the history that ends with a generation. With `None`, all claims are foreign.
+    /// Returns the history that ends with the generation `last`, by following the parents of its claim. With
+    /// `None`, all claims belong to other branches.
     pub fn history(&self, last: Option<Generation>) -> History {
         let mut history = History::default();
         let mut next = last;

@@ -1,6 +1,11 @@
 //! The decisions of a tiered partition's leader: which segment to upload next, where retention moves the log
 //! start, and which remote segments to delete.
 //!
+//! Each rule compares the leader's log with the partition's entries in the *catalog*, this broker's view of
+//! `__remote_log_metadata`. Remote segments of different leaders can overlap, and after an unclean election
+//! they can hold different records, so a segment counts only as far as its leader epochs match the log's
+//! (`shared_end`).
+//!
 //! A deposed leader may still be making these decisions, and its writes may arrive late. Each rule must
 //! therefore be safe when any former leader applies it, and with any outdated catalog.
 
@@ -87,7 +92,8 @@ impl PartitionSegments {
         let mut end = log_start;
         let copied_end = self.copied_end(log.lineage);
         let max_bytes = self.bytes(SegmentState::CopyFinished) + log.bytes_from(copied_end);
-        // This is an upper bound on the excess, because overlapping segments are counted twice.
+        // The number of bytes above `retention.bytes`, or `None` if nothing expires by size. It is an upper
+        // bound, because overlapping segments are counted twice, and serves only to end the loop early.
         let mut excess = u64::try_from(limits.bytes).ok().and_then(|limit| max_bytes.checked_sub(limit));
         for range in
             self.entry_ranges(log.lineage, log_start).take_while(|range| range.offsets.start < copied_end)
@@ -123,6 +129,7 @@ impl PartitionSegments {
         let limit = self.deleted_end().min(log.local_start);
         let mut start = log.log_start;
         let mut end = log.log_start;
+        // Segments are deleted oldest first, so the log begins after the last gap below `limit`.
         for range in self.entry_ranges(log, start).take_while(|range| range.offsets.start < limit) {
             if range.offsets.start > end {
                 start = range.offsets.start;
@@ -132,8 +139,8 @@ impl PartitionSegments {
         if end < limit { limit } else { start }
     }
 
-    /// Returns the segments that the leader of `leader_epoch` should start deleting, oldest first. The log
-    /// start offset must already be persisted.
+    /// Returns the segments that the leader of `leader_epoch` should start deleting, oldest first: those
+    /// before the log start offset, which must already be persisted, and failed uploads.
     ///
     /// An upload that began before `abandoned_before` is considered failed. It could still finish, and
     /// replicas could then rely on it, so it is deleted only if other segments hold its records.
@@ -165,8 +172,9 @@ impl PartitionSegments {
         expired.chain(failed).filter(|(segment, _)| has_no_later_epoch(segment)).collect()
     }
 
-    /// True if an [`obsolete`](Self::obsolete) segment has unexpired records and its deletion has not begun.
-    /// Such a segment is kept if its objects are intact, because a restore test may be reading it.
+    /// True if an [`obsolete`](Self::obsolete) segment has unexpired records of the log and its deletion has
+    /// not begun. Such an unfinished upload is kept if its objects are intact, because a restore test (a
+    /// temporary cluster that reads the same bucket) takes it for a finished one and may be reading it.
     pub fn is_kept_if_intact(&self, log: &Lineage, segment: &RemoteSegment) -> bool {
         let is_live = segment.offsets.end > log.log_start && segment.shared_end(log) == segment.offsets.end;
         is_live && self.state(segment.id).is_some_and(|state| state < SegmentState::DeleteStarted)

@@ -1,11 +1,20 @@
-//! The rules by which a leader compares its log and the catalog with the bucket, and repairs them
-//! (docs/adr/0041).
+//! The rules by which the leader of a tiered partition repairs its log and the catalog from the bucket
+//! (docs/adr/0041). The *catalog* is the list of remote segments in `__remote_log_metadata`. It can lose
+//! entries, but the bucket describes itself, because each segment has a manifest object with its metadata.
 //!
-//! The bucket holds the only copy of old records. A replica that led with a shorter log would reuse their
-//! offsets, so an elected replica that may be behind remains a pending leader, which serves no clients, until
-//! it has been compared with the bucket; see [`plan`]. The catalog can also lose segments whose objects still
-//! exist, which leaves a gap: offsets of the log that no segment holds. Leaders find such segments in a
-//! periodic scrub and add them again.
+//! The rules serve two occasions:
+//!
+//! - **After an election.** A replica that led with a log shorter than what was uploaded would reuse offsets.
+//!   A replica that may be behind therefore remains a *pending leader*, which serves no clients, until
+//!   [`plan`] has compared its log with the bucket and chosen a [`PendingLeaderStep`].
+//! - **In a *scrub*,** the leader's periodic comparison of the catalog with the bucket. The methods of
+//!   `PartitionSegments` in this file find *gaps* (offsets before the local log that no segment in the
+//!   catalog holds), add segments that only the bucket has, choose a [`Remedy`] for segments that only the
+//!   catalog has, and select leftover objects for deletion.
+//!
+//! A *marked* segment has a deletion marker in the bucket, and keeps its objects only for a grace period. The
+//! *deleted end* is the greatest end offset of the segments that were deleted because the log start passed
+//! them. A leader takes any gap before it for deleted records, and moves its log start past that gap.
 
 mod pending_leader;
 mod schedule;
@@ -42,8 +51,9 @@ pub enum PendingLeaderStep<'a> {
     /// The replica has lost its oldest local segments, and serves their records from the remote segments up
     /// to this one. As the leader, it would otherwise delete those remote segments.
     AttachRemotePrefix(&'a RemoteSegment),
-    /// The replica moves its log start to this offset, its first one on disk, and then leads. It has lost its
-    /// oldest local segments, and the remote ones are deleted, so it starts later like a log without tiering.
+    /// The replica has lost its oldest local segments, and the remote segments before them are deleted. It
+    /// therefore moves its log start to this offset, its first one on disk, as an untiered log would, and
+    /// then leads.
     AdvanceStart(Offset),
 }
 
@@ -56,7 +66,8 @@ fn next_step<'a>(
 ) -> PendingLeaderStep<'a> {
     let last = intact.iter().max_by_key(|segment| position(segment));
     let used_epoch = last.map(position).max(log.epochs.latest()).map_or(-1, |(epoch, _)| epoch);
-    // An incomplete log can also be replaced if the remote segments end with the same record as the log.
+    // An incomplete log, one that lacks records before its end, is also replaced if the remote segments end
+    // with the same record as the log, because they then hold everything that it should have.
     let can_replace_log = |last: &RemoteSegment| {
         is_incomplete && last.offsets.end == log.log_end && last.shared_end(log) == log.log_end
     };
@@ -82,8 +93,8 @@ fn segment_before<'a>(
     let ranked = intact.iter().filter_map(|one| {
         let end = one.offsets.end.min(log.local_start);
         let epoch = one.epoch_of(end - 1)?;
-        // The segment must reach `lost_start`. Earlier offsets were uploaded, so if their objects are
-        // missing, an operator may still restore them.
+        // The segment must reach `lost_start`, because all offsets before that had been uploaded. If their
+        // objects are missing, an operator may still restore them, so they must not be declared lost.
         let fits = one.offsets.start < end && lost_start <= end && epoch <= local_epoch;
         fits.then_some(((end == log.local_start, epoch, end), one))
     });
@@ -187,8 +198,8 @@ impl PartitionSegments {
             }
         }
         for segment in &scan.marked {
-            // Deleting a finished segment advances the log start, so mark this one as finished only if no
-            // live segment precedes it.
+            // Deleting a finished segment advances the deleted end, and with it the log start. That closes
+            // the gap, but is only safe if no live segment precedes this one.
             if segment.offsets.start < first_live && self.is_needed(log, segment) {
                 add_records(segment, &[SegmentState::CopyFinished, SegmentState::DeleteStarted]);
             } else {
@@ -217,8 +228,8 @@ impl PartitionSegments {
     }
 
     /// Returns the objects that cannot be added to the catalog and that no log needs: leftovers of failed
-    /// uploads, and expired segments that are corrupt or belong to another history. Only objects written
-    /// before `abandoned_before`, by the store's clock, are returned.
+    /// uploads, and expired segments that are corrupt or were uploaded by a cluster that this one does not
+    /// descend from. Only objects written before `abandoned_before`, by the store's clock, are returned.
     pub fn unused<'a>(
         &self,
         log: &Lineage,

@@ -3,7 +3,11 @@
 //! The bucket holds the only copy of old records, a broker's metadata can be outdated, and operators make
 //! mistakes. A deletion therefore needs positive evidence, such as an applied record that removes the topic,
 //! and not just the topic's absence from the metadata. The deletion is first recorded in a small marker
-//! object, and the data is removed only after a grace period.
+//! object, and the data is removed only after a grace period, during which a deleted topic can be undeleted.
+//!
+//! `segments` selects the segments of an existing partition to delete, and `topics` decides about the objects
+//! of deleted topics. This file has the grace period, the cache of marker times, and some queries on a
+//! partition's remote segments, among them the one that tells which *local* segments may be deleted.
 
 mod segments;
 #[cfg(test)]
@@ -42,9 +46,9 @@ impl GracePeriod {
         self.is_off() || self.store_now.is_some_and(|now| now.0.saturating_sub(since.0) >= self.ms)
     }
 
-    /// Returns the retention limits that apply in a cluster that was restored at the store's time
-    /// `restored_at`. Retention is suspended for one grace period after a restore. Otherwise the log start
-    /// could pass the restored position of a group that has not reconnected yet, and
+    /// Returns the retention limits that apply in a cluster that was restored from the bucket at the store's
+    /// time `restored_at`. Retention is suspended for one grace period after a restore. Otherwise the log
+    /// start could pass the restored committed offset of a group that has not reconnected yet, and
     /// `auto.offset.reset=latest` would then skip all later records.
     pub fn retention(self, limits: RetentionLimits, restored_at: Option<Millis>) -> RetentionLimits {
         if restored_at.is_none_or(|at| self.is_over(at)) { limits } else { RetentionLimits::NONE }
@@ -87,8 +91,8 @@ impl DeletionMarkers {
 
 impl PartitionSegments {
     /// Returns the offset, at most `wanted`, up to which a replica may delete local records because verified
-    /// remote segments hold them all. Also returns up to `max_segments` segments before `wanted` that still
-    /// have to be verified.
+    /// remote segments hold them all. A segment is verified once this broker has itself found its objects in
+    /// the bucket. Also returns up to `max_segments` segments before `wanted` that still have to be verified.
     pub fn verified_end(
         &self,
         log: &Lineage,
@@ -113,7 +117,8 @@ impl PartitionSegments {
     }
 
     /// Returns the finished uploads, and the unfinished ones that began before `abandoned_before`. More
-    /// recent uploads must stay in the catalog for as long as a write of their objects can still arrive.
+    /// recent uploads must not be deleted yet, because a write of their objects could arrive afterwards and
+    /// leave objects that no metadata refers to.
     fn settled(&self, abandoned_before: Millis) -> impl Iterator<Item = Arc<RemoteSegment>> {
         self.finished().chain(self.copying().filter(move |segment| segment.started < abandoned_before))
     }

@@ -1,9 +1,10 @@
 //! Keeps an abandoned upload, one that was started but never marked as finished, until its records expire, if
 //! its objects are intact.
 //!
-//! A restore test sees only the bucket, where such an upload looks like a finished one, so it may depend on
-//! it. The upload is nevertheless left unfinished in the catalog, because Kafka would otherwise count its
-//! bytes twice and prefer it to a longer segment.
+//! A restore test, which is a temporary cluster restored from the live cluster's bucket, sees only the
+//! objects. To it, such an upload looks like a finished one, so it may be reading it. The upload is
+//! nevertheless left unfinished in `__remote_log_metadata`, because Kafka would otherwise count its bytes
+//! twice and prefer it to a longer segment.
 
 use std::{mem, sync::Arc};
 

@@ -1,7 +1,12 @@
-//! Uploads one segment to the bucket.
+//! Uploads one segment to the bucket, as a job of the partition's leader.
 //!
-//! The segment is first added to `__remote_log_metadata`. Its batches, indexes and manifest are then written
-//! in this order, and a second record marks the upload as finished.
+//! 1. Confirm that this cluster still owns the bucket, which a cluster restored from it may have taken over.
+//! 2. Make sure that the bucket has the topic's description, from which a restore recreates the topic.
+//! 3. Add the segment to `__remote_log_metadata`, and thereby to every broker's *catalog* of remote segments.
+//! 4. Write three objects: the batches, the indexes, and last the *manifest*, which holds the segment's
+//!    metadata. Restores and new leaders search the bucket itself, and count any complete segment with a
+//!    manifest as uploaded.
+//! 5. Confirm the ownership again, and write the record that marks the upload as finished.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -80,8 +85,8 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
         }
         return Err(reason);
     }
-    // Confirm ownership again, so that any restore that fences this cluster afterwards finds the manifest. An
-    // earlier restore may have found it too, so the objects are kept even if the confirmation fails.
+    // Confirm ownership again, so that any restore that takes over the bucket afterwards finds the manifest.
+    // An earlier restore may have found it too, so the objects are kept even if the confirmation fails.
     leadership.run(shared.owner.confirm()).await?;
     // Replicas may rely on the objects from here on, even if the write seems to fail.
     let finished =
@@ -89,8 +94,8 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
     leadership.run(shared.metadata.write(&[finished], &|| leadership.is_current())).await?;
     let state = shared.metadata.with(segment.partition, |segments| segments.state(segment.id));
     if state != Some(Some(SegmentState::CopyFinished)) {
-        // After a reset of the catalog, a missing segment was not necessarily deleted, so its objects are
-        // kept.
+        // The catalog is reset and read again if its topic loses records. A segment that is missing after
+        // that was not necessarily deleted, so its objects are kept.
         if state.is_some() && shared.metadata.resets() == resets {
             discard(shared, &segment).await;
         }
@@ -143,7 +148,8 @@ fn prepare(
         broker: shared.replicas.node(),
         started: now,
     };
-    // Such a segment would not count as uploaded, and would be uploaded again forever.
+    // A segment whose epochs do not match the log's up to its end would not count as uploaded, and would be
+    // uploaded again forever.
     if segment.shared_end(&log.lineage) != segment.offsets.end {
         return Err(format!("the log has no leader epoch for offset {base}. Let another replica lead"));
     }

@@ -1,8 +1,10 @@
-//! Keeps a description of each tiered or compacted topic in the bucket, for a restore and an undelete.
+//! Keeps a *description* of each tiered or compacted topic in the bucket: a JSON object with its name,
+//! partition count and configs, from which a restore or an undelete can recreate the topic.
 //!
-//! Each partition leader makes sure that a description exists before it uploads. Only the topic's first
-//! leader, the leader of the lowest partition that has one, updates an existing description. Brokers may have
-//! different defaults, and would otherwise keep overwriting each other.
+//! Each partition leader makes sure that a description exists before it uploads. Only the topic's *first
+//! leader*, the leader of the lowest partition that has one, updates an existing description. Descriptions
+//! include the broker's defaults, so brokers with different defaults would otherwise keep overwriting each
+//! other.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -141,10 +143,12 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
     let stored = stored.and_then(|stored| stored.inspect_err(|why| warn!("{why}. Rewriting it")).ok());
     if stored.as_ref().is_none_or(|stored| inputs.is_first_leader && !stored.has_same_content(&current)) {
         shared.owner.confirm().await?;
+        // Without a session with the controller, another broker may have become the first leader.
         if stored.is_some() && !shared.replicas.has_session() {
             return Err("this broker has no session. Check its connection to the controllers".to_owned());
         }
-        // Metadata that was rolled back must not overwrite newer settings.
+        // Deletions are on hold if the metadata was rolled back or a clone of this broker is running. The
+        // stored settings may then be newer than this broker's, and must not be overwritten.
         let is_held = stored.is_some() && shared.owner.hold().is_some();
         if is_held || shared.replicas.image().topic_by_id(id).is_none() {
             return Ok(());

@@ -1,6 +1,12 @@
-//! Extends a node's guards, the settings that protect its data, with the PLAIN users and client trust stores
-//! that it accepts. These come from the node's files and are in no metadata record, so a restore can only
-//! compare them with those of the lost cluster.
+//! Lets a restore detect that the new cluster would protect the restored data less than the lost cluster did.
+//!
+//! A node's *guards* are its security settings, such as the authorizer, the super users, and TLS and
+//! authentication on each listener. They come from the node's files and are in no metadata record, so a
+//! restore cannot bring them back. Brokers therefore store them in the bucket ([`of`]), and the restore
+//! compares the new node's configuration with them ([`weakened`]).
+//!
+//! `ottla_config::guards` covers the plain settings. This file adds the PLAIN users and client trust stores
+//! that the node accepts.
 
 use std::{collections::BTreeSet, fs};
 

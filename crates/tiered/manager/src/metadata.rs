@@ -1,7 +1,17 @@
 //! This broker's copy of `__remote_log_metadata`, and its writes to that topic.
 //!
-//! Each partition of the topic has a catalog of its own, so that after a truncation only that partition has
-//! to be read again.
+//! Every broker reads the whole topic and applies its records to *catalogs*, the in-memory lists of remote
+//! segments on which uploads, reads and deletions rely. Each partition of the topic has a catalog of its own,
+//! which goes through these stages:
+//!
+//! 1. It starts empty, or from a local snapshot that is *unverified* until its last batch has been compared
+//!    with the leader's log.
+//! 2. It becomes *ready* when the partition has been read to its end. Until then, queries return `None`.
+//! 3. It is *reset* and read again if the leader's log no longer continues the applied records, for example
+//!    after a truncation. Segments can then vanish from it without having been deleted.
+//!
+//! A write is produced to the partition's leader, and reaches the catalog only when this broker reads it
+//! back. The one exception is [`RemoteMetadataLog::anticipate`].
 
 mod follow;
 mod rewrite;
@@ -63,7 +73,8 @@ pub(crate) struct RemoteMetadataLog {
     skip_warning: WarnEachMinute,
 }
 
-/// One incarnation of the topic. It has no partitions while the topic is missing.
+/// The catalogs for one topic id and partition count of `__remote_log_metadata`. There are none while the
+/// topic is missing.
 #[derive(Debug, Default)]
 struct TopicCatalogs {
     topic: TopicId,

@@ -1,9 +1,22 @@
 //! Confirms that this cluster owns the bucket (docs/adr/0039).
 //!
-//! A broker confirms this before it changes the bucket, because a restored cluster may have taken it over.
-//! One task works in rounds, in each of which it writes this broker's heartbeat object if one is due, and
-//! reads the claims, the objects that name the bucket's owner. Callers wait for the next round, so that
-//! concurrent confirmations share the same requests.
+//! A cluster that is restored from the bucket takes it over, and the old cluster, if it is still running,
+//! must then stop changing it. Uploads, deletions and backups therefore first call one of the `confirm`
+//! methods of [`Owner`].
+//!
+//! The owner is named by *claims*, objects in the bucket that are numbered by their *generation*, of which
+//! the highest counts. One task works in *rounds*, in each of which it writes this broker's heartbeat object
+//! if one is due, and reads the claims. Callers wait for the next round, so that concurrent confirmations
+//! share the same requests.
+//!
+//! The heartbeat object also reveals two dangers that claims cannot:
+//!
+//! - A *clone* is a second process that runs from a copy of this broker's disk, and so writes the same
+//!   heartbeat. The newer process must not change the bucket, and the older one suspends its deletions.
+//! - If the cluster's metadata was rolled back and has lost config changes, outdated retention settings could
+//!   delete records. A *hold* object then suspends all deletions until an operator claims the bucket again.
+//!
+//! A *restore test* is a temporary cluster that only reads the bucket, so its confirmations always fail.
 
 mod directory;
 mod rounds;
@@ -185,7 +198,8 @@ impl Owner {
         self.bucket.is_read_only()
     }
 
-    /// Reads the claims, and returns this cluster's history. The cluster need not be the owner.
+    /// Reads the claims, and returns this cluster's history: the generations whose logs it continues, and
+    /// whose segments it may therefore use. The cluster need not be the owner.
     ///
     /// # Errors
     /// The reason with the remedy: the store fails, or `__remote_log_metadata` does not exist.
@@ -197,6 +211,9 @@ impl Owner {
         })
     }
 
+    /// Returns the identity that this cluster has in claims. It includes the topic id of
+    /// `__remote_log_metadata`, because a restore keeps the cluster id. `None` while that topic does not
+    /// exist.
     pub(crate) fn identity(&self) -> Option<ClusterIdentity> {
         let incarnation = self.image.get().topic(REMOTE_METADATA_TOPIC)?.id;
         Some(ClusterIdentity { cluster_id: self.cluster_id.to_string(), incarnation })

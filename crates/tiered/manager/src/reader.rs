@@ -1,7 +1,16 @@
-//! Reads remote records for the replicas.
+//! Serves fetches and timestamp lookups for offsets that are only in the bucket. Replicas call it through
+//! `RemoteLogs`.
 //!
 //! No call waits for the bucket: it either returns a result from memory, or starts a download and returns
-//! [`Poll::Pending`]. [`Caches`] has the rules, and this file and `download.rs` are its driver.
+//! [`Poll::Pending`]. The partition's waiting requests are woken when the download ends, and call again. A
+//! read takes three steps:
+//!
+//! 1. The *catalog*, this broker's view of `__remote_log_metadata`, names the segment with the offset.
+//! 2. The segment's *layout*, its parsed manifest and indexes, divides it into *chunks* of whole batches.
+//! 3. Consecutive chunks are downloaded with one request, as a *span*.
+//!
+//! Layouts and spans each have a cache. [`Caches`] decides what to download and evict without doing any I/O,
+//! and this file and `download.rs` carry out its decisions.
 //!
 //! Lock order: the catalog's lock is taken before the lock of the caches.
 
@@ -99,8 +108,8 @@ fn upload_bytes(config: &RemoteConfig) -> u64 {
 fn limits(config: &RemoteConfig) -> (Limits, Limits) {
     let chunks = Limits {
         bytes: config.cache_bytes - upload_bytes(config),
-        // Keep this small, so that a single consumer reuses the same few buffers instead of touching the
-        // whole cache.
+        // A chunk is spent once its reader is done with it. Keep few of those, so that a single consumer
+        // reuses the same few buffers instead of touching the whole cache.
         spent_bytes: config.cache_bytes / 8,
         running: config.readers.max(1).saturating_mul(DOWNLOADS_PER_READER),
         queued: config.max_pending_reads,
@@ -308,8 +317,9 @@ impl RemoteLogs for Reader {
     ) -> Poll<Result<RemotePrefix, ErrorCode>> {
         let last = end.saturating_sub(1);
         let find = |segments: &PartitionSegments| segments.find_in_epoch(epoch, last);
-        // Wait until the catalog has been read, and then until it has the segment, because it may lag behind
-        // the leader's.
+        // A follower wants to begin its local log at `end`, and needs the epochs and producer state from the
+        // segment before that offset. Wait until the catalog has been read, and then until it has the
+        // segment, because it may lag behind the leader's.
         let Some(found) = self.metadata.with(replica.id(), find) else { return Poll::Pending };
         let Some(segment) = found else {
             self.report_missing_prefix(replica, last, epoch);

@@ -1,6 +1,10 @@
 //! The sweep, which cleans up the objects of topics that are deleted, missing from the metadata, or no longer
 //! tiered.
 //!
+//! One task repeats two passes: `topics` handles the topics that the metadata lacks, and `untiered` the
+//! partitions whose tiering was turned off. They find their work in the bucket's listing and in the
+//! *catalog*, this broker's view of `__remote_log_metadata`.
+//!
 //! This broker's metadata image may be older than an object, so a new topic could look as if it did not
 //! exist. The sweep therefore first chooses the objects, then catches up with the controller, and then checks
 //! the topic again. The check is skipped only for a topic whose deletion this broker has applied itself.
@@ -41,8 +45,8 @@ pub(crate) async fn run(shared: &JobContext) {
     loop {
         let both = async { topics.sweep(shared).boxed().await.and(untiered.sweep(shared).boxed().await) };
         let Some(swept) = run_while(|| shared.replicas.has_session(), both.boxed()).await else {
-            // Without a session, another broker may take over the sweep, so the earlier decisions are no
-            // longer valid.
+            // This broker's session with the controller has expired, so another broker may take over the
+            // sweep, and the earlier decisions are no longer valid.
             topics = MissingTopicSweep::default();
             untiered = UntieredSweep::default();
             sleep(PAUSE).await;

@@ -205,7 +205,8 @@ async fn carry_out(
     options: &Options,
     mut reporter: ProgressReporter<'_>,
 ) -> Result<RunOutcome> {
-    // Later plans of the run need the same consent as the first one.
+    // The run may compute further plans, which must not reduce rack diversity either, unless the user has
+    // allowed it.
     let goals = Goals { keeps_racks: !options.allow_fewer_racks, ..goals };
     let limits =
         MoveLimits { throttle: options.throttle.0, moves_per_broker: options.moves_per_broker.into() };

@@ -1,4 +1,14 @@
 //! `ottla cluster status`: the health of a cluster on one screen.
+//!
+//! The command prints the problems that it finds, a table of brokers, and a summary of the quorum, versions,
+//! partitions, groups and *moves* (running reassignments and moves between log directories). It exits with
+//! [`UNHEALTHY`] if the cluster has a problem. It combines two views of the cluster:
+//!
+//! - The [`BalancerSnapshot`] has the brokers, disks, replicas, sizes and moves, and fills the tables. It is
+//!   also available from Apache Kafka brokers.
+//! - The [`ClusterSnapshot`] has the health reports that only Ottla nodes provide, such as which other nodes
+//!   they can reach. For Apache Kafka brokers, it is completed from the first view. The [`Diagnosis`] is
+//!   derived from it, and consists of *findings* about nodes, disks, partitions and groups.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +42,7 @@ struct Status {
 /// Prints the status, and returns the exit code. With `brokers_only`, groups are neither queried nor
 /// diagnosed.
 pub(super) async fn run(client: &Client, brokers_only: bool, output: &mut Output) -> Result<u8> {
-    // The snapshot provides the sizes for the tables, and everything that Apache Kafka brokers can report.
+    // `quorum` is `None` if no active controller responds.
     let (balancer_snapshot, quorum) = snapshot_with_quorum(client).await?;
     let (_, mut snapshot) =
         gather(client, if brokers_only { CLUSTER } else { CLUSTER | GROUPS }, None).await?;
@@ -135,7 +145,7 @@ impl Status {
         self.print_network(output);
     }
 
-    /// Prints the largest clock skew, and the evidence for nodes that may be down.
+    /// Prints the largest clock skew and, for each node that may be down, the observations that suggest it.
     fn print_network(&self, output: &mut Output) {
         if self.snapshot.network.len() > 1 {
             let skew_ms =

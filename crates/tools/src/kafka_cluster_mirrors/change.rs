@@ -1,4 +1,23 @@
-//! The actions that change a mirror, except for the cutover (`--stop`).
+//! The actions of `kafka-cluster-mirrors` that change a mirror: `--create`, `--alter`, `--pause`, `--resume`,
+//! `--delete`, `--start` and `--recover`. The cutover (`--stop`), which ends the copying, is in `stop.rs`.
+//!
+//! A mirror makes the brokers of this cluster copy topics of another cluster, the source, into read-only
+//! *mirror topics* with the same offsets. The tool itself copies nothing. It sends a [`MirrorChange`] with
+//! `alter`, which the controller stores in the metadata, or an [`Action`] with `query`, which the brokers
+//! perform at once and answer with the mirror's [`Status`]. The `notes` of a status are errors and warnings
+//! about what cannot be copied. Each action here returns false if the mirror needs the operator's attention.
+//!
+//! Two actions have several steps:
+//!
+//! - `--start` turns topics that exist in both clusters into mirror topics, for example to fail back after a
+//!   disaster. Such a topic becomes read-only at once, but stays `Starting` until its local transactions have
+//!   ended. Each leader then compares its log with the source's, because it can only continue a log that
+//!   matches.
+//! - `--recover` repairs *failed* partitions, which have stopped copying until an operator decides what to
+//!   do. `--truncate` removes local records that the source lacks, and `--skip` continues without records
+//!   that the source has removed before they were copied.
+//!
+//! Both then wait for the leaders' comparison with the source, and print the problems that remain.
 
 use anyhow::{Result, anyhow, bail};
 use ottla_mirror_core::{Action, MirrorProblem, Status};
@@ -17,7 +36,8 @@ const MAX_POLLS: usize = 100;
 const MAX_TOPICS_PER_START: usize = 50;
 
 impl MirrorCommand<'_> {
-    /// Creates or alters the mirror, after every broker has tested the settings against the source.
+    /// Creates or alters the mirror with the settings in `file`, after every broker has tested them against
+    /// the source. `change` builds the request from the settings and the source's cluster id.
     pub(super) async fn configure(
         &mut self,
         file: &str,
@@ -46,8 +66,9 @@ impl MirrorCommand<'_> {
         Ok(self.print_problems(&Status { notes, ..Status::default() }))
     }
 
-    /// Asks the broker with the lowest id to copy the source's topics, configs and ACLs now. Retries on
-    /// errors, because that broker may not know about a new mirror yet.
+    /// Makes the brokers copy the source's topics, configs and ACLs now, instead of at their next periodic
+    /// refresh. Retries on errors, because the broker that does this work may not know about a new mirror
+    /// yet.
     async fn copy_topics(&self) -> Result<Status> {
         for _ in 0..10 {
             sleep(POLL).await;
@@ -65,6 +86,7 @@ impl MirrorCommand<'_> {
         change: fn(Vec<String>) -> MirrorChange,
     ) -> Result<bool> {
         let mut chosen = self.describe_selected().await?;
+        // Only topics that are being mirrored or are paused can change between these two states.
         chosen.topics.retain(|_, topic| topic.state().follows_source());
         let changed = self.alter_mirror_topics(&chosen, &change).await?;
         self.print_line(format!("{verb} {}.", count(changed, "topic")));
@@ -81,6 +103,7 @@ impl MirrorCommand<'_> {
     /// have compared them with the source.
     pub(super) async fn start(&mut self) -> Result<bool> {
         let status = self.query(Action::CopyTopics).await?;
+        // These are the topics that the mirror selects at the source, and that exist here as writable topics.
         let names = Vec::from_iter(status.writable);
         if names.is_empty() && !status.topics.values().any(|topic| topic.state().precedes_cutover()) {
             let reason = status.notes.first().map(|note| note.text.as_str());
@@ -102,12 +125,13 @@ impl MirrorCommand<'_> {
             count(names.len(), "topic")
         ));
         self.copy_topics().await?;
-        // Unlike `--recover`, this command has not repaired any failure.
+        // `--start` repairs no failed partitions, so no failure is expected to disappear.
         self.wait_and_print_problems(&|_| false).await
     }
 
     /// Repairs the failed partitions to which `--truncate` or `--skip` applies. Both can lose records, so the
     /// tool sends a [`Consent`] for each partition, which names the offsets that the operator agrees to lose.
+    /// If the partition later fails at other offsets, the consent does not cover that failure.
     pub(super) async fn recover(&mut self, truncates: bool, skips: bool) -> Result<bool> {
         let status = self.describe_selected().await?;
         let consent_for = |problem: &MirrorProblem| match problem.consent_to_truncate() {
@@ -129,13 +153,15 @@ impl MirrorCommand<'_> {
         self.wait_and_print_problems(&|problem| consent_for(problem).is_some()).await
     }
 
+    /// Stores the consents, each given with its topic and partition index, and prints which records they
+    /// affect.
     async fn apply_consents(&mut self, consents: &[(String, i32, Consent)]) -> Result<()> {
         let ends = consents.iter().filter_map(|(topic, index, consent)| match consent {
             Consent::Truncate { offset, .. } => Some((topic.clone(), *index, *offset)),
             Consent::Skip(_) => None,
         });
-        // Lower the committed offsets first. Otherwise, a group that has read the truncated records would
-        // skip the new records that reuse their offsets.
+        // First lower the groups' committed offsets to the truncation offsets. Otherwise, a group that has
+        // read the truncated records would skip the new records that reuse their offsets.
         if !self.query(Action::LowerOffsets(ends.collect())).await?.covers_all_groups() {
             bail!("a group coordinator of this cluster is not ready. Repeat the command");
         }
@@ -154,11 +180,14 @@ impl MirrorCommand<'_> {
         Ok(())
     }
 
-    /// Waits for the comparison with the source, and prints the remaining problems. `is_fixed` returns true
-    /// for failures that this command has just repaired, and that are therefore about to disappear.
+    /// Waits until the leaders have compared their logs with the source, and prints the remaining problems.
+    /// `is_fixed` returns true for failures that this command has just repaired, and that are therefore about
+    /// to disappear.
     async fn wait_and_print_problems(&mut self, is_fixed: &dyn Fn(&MirrorProblem) -> bool) -> Result<bool> {
         let is_compared = self.wait_until_compared(is_fixed).await?;
-        // Configs and new partitions could not be copied before the comparison, so copy them now.
+        // The brokers hold back changed configs and new partitions of a topic while one of its partitions has
+        // a problem, which includes waiting for the comparison. Copy them now, and then wait for any new
+        // partitions too.
         self.query(Action::CopyTopics).await?;
         if is_compared {
             self.wait_until_compared(is_fixed).await?;
@@ -166,7 +195,8 @@ impl MirrorCommand<'_> {
         Ok(self.print_problems(&self.query(Action::Describe).await?))
     }
 
-    /// Waits until every partition is either being mirrored or has failed. Returns false on timeout.
+    /// Waits until every partition is either being mirrored or has a failure for which `is_fixed` is false.
+    /// Returns false on timeout.
     async fn wait_until_compared(&self, is_fixed: &dyn Fn(&MirrorProblem) -> bool) -> Result<bool> {
         for _ in 0..MAX_POLLS {
             sleep(POLL).await;
@@ -174,7 +204,8 @@ impl MirrorCommand<'_> {
             if status
                 .topics
                 .values()
-                // A partition of a starting topic is sealed once all its markers are committed.
+                // A partition is sealed once the markers that end its local transactions are committed. When
+                // all partitions are sealed, `CopyTopics` moves the topic on to `Mirroring`.
                 .any(|it| it.state() == MirrorState::Starting && it.all(|it| it.is_sealed))
             {
                 self.query(Action::CopyTopics).await?;

@@ -1,5 +1,11 @@
-//! `--list` and `--describe`: prints the mirrors, and the state, lag and problems of their partitions and
-//! groups, as tables or as JSON.
+//! `kafka-cluster-mirrors --list` and `--describe`: prints the mirrors, and the state, lag and problems of
+//! their partitions and groups, as tables or as JSON.
+//!
+//! A mirror copies topics and group offsets from another cluster, the source, and its lag is how far a local
+//! partition is behind the source's. The brokers report each mirror as a [`Status`], which has two kinds of
+//! messages: the `reason` of a partition that needs attention, and `notes` about everything else that cannot
+//! be copied. A mirror is healthy if no partition has a reason and no note is an error. docs/mirrors.md
+//! explains the states.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -148,7 +154,8 @@ fn partition_json(row: &PartitionRow<'_>) -> Value {
     })
 }
 
-/// Describes the first partition that is behind and can still catch up, with the reason why it is behind.
+/// Describes the first partition that `--watch` must still wait for, with the reason why it is behind.
+/// Failed, paused and stopped partitions are ignored, because they do not catch up by themselves.
 fn first_behind(mirror: &Status) -> Option<String> {
     let is_behind = |row: &PartitionRow<'_>| {
         ["MIRRORING", "WAITING", "OFFLINE"].contains(&row.state)

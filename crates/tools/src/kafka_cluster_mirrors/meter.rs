@@ -1,4 +1,7 @@
-//! Reports progress on standard error: as a single line that is updated in place on a terminal, and as
+//! Shows progress while `kafka-cluster-mirrors` waits for a mirror to catch up with its source cluster
+//! (`--describe --watch` and `--stop`).
+//!
+//! The progress goes to standard error: as a single line that is updated in place on a terminal, and as
 //! periodic lines otherwise.
 
 use std::time::Duration;
@@ -45,8 +48,8 @@ impl ProgressMeter {
         let lag = mirrored.filter_map(|(.., partition)| partition?.lag).fold(0, i64::saturating_add);
         self.peak = self.peak.max((lag, now));
         let (peak, since) = self.peak;
-        // Extrapolate from the rate at which the lag has fallen since its peak. At the peak itself, the
-        // result is not finite, so the conversion below fails.
+        // Extrapolate from the rate at which the lag has fallen since its peak. At the peak itself, this
+        // divides by zero, so the conversion to a `Duration` fails and no estimate is shown.
         let seconds = now.since(since) as f64 / 1000.0 * lag as f64 / (peak - lag) as f64;
         let text = match Duration::try_from_secs_f64(seconds) {
             _ if lag == 0 => format!("Waiting: {reason}"),

@@ -1,5 +1,14 @@
-//! Queries the brokers about a mirror and merges their responses, because each broker only reports on its own
-//! partitions and groups.
+//! The requests that all actions of `kafka-cluster-mirrors` use to inspect and change a mirror.
+//!
+//! A mirror makes the brokers of this cluster copy topics and group offsets from another cluster, the source,
+//! until the operator *cuts over*, which ends the copying and makes the topics writable. There are two kinds
+//! of requests:
+//!
+//! - A query asks the brokers to perform an [`Action`], such as describing the mirror or copying group
+//!   offsets now, and returns the mirror's [`Status`]. Each broker reports only the partitions that it leads
+//!   and the groups that it coordinates, so the tool queries all brokers and merges their responses.
+//! - An alteration sends a [`MirrorChange`], such as pausing some topics, which the controller stores in the
+//!   metadata.
 
 use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
@@ -15,10 +24,11 @@ use crate::console::{self, Console};
 /// Interval between polls while a change is in progress.
 pub(super) const POLL: Duration = Duration::from_millis(200);
 
-/// The mirror and the topics that the command line names.
+/// One run of the tool: its client, its output, and the mirror and topics that the command line selects. The
+/// actions are methods of this type in the sibling modules.
 pub(super) struct MirrorCommand<'a> {
     pub(super) client: Client,
-    /// Empty for all mirrors.
+    /// Name of the mirror. Empty for all mirrors.
     pub(super) name: String,
     pub(super) topics: Option<Patterns>,
     pub(super) is_json: bool,
@@ -35,11 +45,14 @@ impl MirrorCommand<'_> {
         self.console.flush();
     }
 
-    /// Sends `action` to the brokers, and returns one merged status per mirror. The failure of a broker
-    /// becomes an error note in each status.
+    /// Sends `action` to the brokers, and returns one merged status per mirror, restricted to `--topics`. If
+    /// some brokers fail, their errors are added to the notes of each status. If no broker has returned a
+    /// status, the first error is returned instead.
     async fn query_all(&self, action: Action) -> Result<Vec<Status>> {
         let mut brokers: Vec<NodeId> =
             self.client.cluster().await?.nodes.iter().map(|node| node.id).collect();
+        // Topics, configs and ACLs are cluster-wide, so only one broker copies them: the one with the lowest
+        // id.
         if matches!(action, Action::CopyTopics) {
             brokers = brokers.into_iter().min().into_iter().collect();
         }

@@ -1,7 +1,18 @@
-//! `--stop`: the cutover, which makes mirror topics writable.
+//! `kafka-cluster-mirrors --stop`: the cutover, after which clients can use this cluster in place of the
+//! source.
 //!
-//! A planned cutover (`--drain`) first waits until everything has been copied and the source is idle. An
-//! emergency cutover works without the source, and reports what may have been lost.
+//! A mirror asynchronously copies topics and group offsets from another cluster, the source, into read-only
+//! *mirror topics* of this cluster. The cutover ends the copying and makes these topics writable:
+//!
+//! 1. A *planned* cutover (`--drain`) first waits until all records and group offsets have been copied and
+//!    the source is idle. An *emergency* cutover skips this step, so it works even if the source is lost.
+//! 2. The tool asks the controller to move the topics to the state `Stopping`. A planned cutover also passes
+//!    the end offsets that the partitions had reached in step 1.
+//! 3. The brokers do the rest, even if the tool exits: they abort the transactions that the source has left
+//!    open, and move the topics to `Stopped`, in which they are writable. The tool only polls for that state.
+//! 4. If a partition has lost records since step 1 and no longer reaches its end offset, the brokers cancel
+//!    the cutover of its topic and mirror it again. The tool then starts again at step 1.
+//! 5. The tool prints which records are or may be missing in this cluster.
 
 use anyhow::{Result, bail};
 use ottla_mirror_core::{
@@ -15,8 +26,9 @@ use tokio::time::sleep;
 use super::{MirrorCommand, meter::ProgressMeter, mirror::POLL};
 use crate::cluster::{count, few};
 
-/// Milliseconds during which a broker may still report a stopping topic as a mirror topic. If it still does
-/// after that, the cutover counts as canceled and is retried.
+/// Milliseconds that the brokers get to learn that a cutover has begun. Until then, a topic that is reported
+/// as `Mirroring` or `Paused` may only reflect stale metadata. After that, such a report means that the
+/// cutover was canceled and must be retried.
 const PROPAGATION_MS: i64 = 3_000;
 const IF_LOST: &str = "Hint: If the source is lost, use --stop without --drain.";
 
@@ -26,10 +38,11 @@ impl MirrorCommand<'_> {
         let mut meter = ProgressMeter::new();
         let deadline = meter.now().plus(i64::from(timeout_s) * 1000);
         let mut status = self.describe_selected().await?;
-        // This request changes nothing, but reveals a missing permission before the long wait.
+        // Resuming an empty list of topics changes nothing, but reveals a missing permission before the long
+        // wait.
         self.alter(MirrorChange::Resume(Vec::new())).await?;
-        // Repeat until every topic has stopped, because new topics can join the mirror until then, and
-        // because the brokers can cancel a cutover.
+        // Repeat until every topic has stopped, because the mirror keeps adding new topics of the source
+        // until then, and because the brokers can cancel a cutover.
         loop {
             if is_planned {
                 status = Box::pin(self.drain(&mut meter, deadline)).await?;
@@ -37,6 +50,8 @@ impl MirrorCommand<'_> {
             } else {
                 self.alter_mirror_topics(&status, &MirrorChange::Stop).await?;
             }
+            // A `Local` group reads or has committed in this cluster, so the mirror does not overwrite its
+            // offsets with those of the source.
             for local in status.groups.iter().filter(|it| it.state == GroupState::Local) {
                 self.print_line(format!(
                     "Group {:?} keeps the offsets in {} that it has in this cluster.",
@@ -58,14 +73,16 @@ impl MirrorCommand<'_> {
             count(status.topics.len(), "topic")
         ));
         if is_planned {
+            // The mirror cannot block writes at the source, so check for records that arrived there after the
+            // drain.
             status = self.query(Action::CompareEndOffsets).await.unwrap_or(status);
         }
         let is_lossless = self.print_losses(&status, is_planned);
         Ok(is_lossless || !is_planned)
     }
 
-    /// Waits until the mirror has copied everything from the source. Returns the status of the drained
-    /// topics.
+    /// Polls the brokers until the mirror has copied everything and the source is idle. Returns the status of
+    /// the drained topics, including their end offsets.
     async fn drain(&self, meter: &mut ProgressMeter, deadline: Millis) -> Result<Status> {
         let mut drain = Drain::default();
         loop {
@@ -173,6 +190,7 @@ impl MirrorCommand<'_> {
 /// Describes each known difference between a partition and its source after the cutover.
 fn known_losses(partition: &PartitionStatus) -> Vec<String> {
     let mut losses = Vec::new();
+    // `fork` is the offset from which the local log may differ from the source's.
     if let Some(fork) = partition.fork {
         losses.push(format!("mirroring had failed. From offset {fork} on, the source's records may differ"));
     }

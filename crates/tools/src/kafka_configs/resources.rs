@@ -15,7 +15,9 @@ use crate::{
     hints, java,
 };
 
-/// Returns the resource type, and the code of the config source that `--describe` shows without `--all`.
+/// Returns the resource type, and the protocol code of the only config source that `--describe` shows without
+/// `--all`, such as 1 for `DYNAMIC_TOPIC_CONFIG`. `None` shows all sources. An empty broker name stands for
+/// the cluster-wide defaults.
 fn kind_of(kind: &str, name: &str) -> (ConfigScope, Option<i8>) {
     match kind {
         "topics" => (ConfigScope::Topic, Some(1)),

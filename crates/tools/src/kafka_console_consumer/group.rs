@@ -1,4 +1,17 @@
-//! Drives the consumer's group membership with either protocol: heartbeats, rebalances and commits.
+//! The part of `kafka-console-consumer` that takes part in a consumer group: heartbeats, rebalances and
+//! offset commits.
+//!
+//! The consumer's main loop calls `heartbeat` and `commit` when their timers expire. The modules `classic`
+//! and `modern` send the requests of the classic protocol and of the consumer protocol (KIP-848). This module
+//! applies their results to `self.consumer`, which fetches the records. The keys of its `positions()` are the
+//! partitions that the member currently owns, and the values are the next offsets to read.
+//!
+//! - A classic member learns of a rebalance from a heartbeat error. It commits, drops all its partitions, and
+//!   joins again. `must_join` stays set until the join has succeeded, so that the next heartbeat timer
+//!   retries a failed join.
+//! - A modern member gets its assignment with each heartbeat. If that differs from the partitions that it
+//!   owns, it commits, switches to the new partitions, and reports them in an immediate heartbeat. If it was
+//!   fenced, it drops its partitions without committing.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -80,7 +93,8 @@ impl ConsoleConsumer<'_> {
     }
 
     /// Replaces the consumer's assignment by `partitions`. Those that it already reads continue at their
-    /// current positions.
+    /// current positions. New ones start at the group's committed offset, or according to `auto.offset.reset`
+    /// if there is none.
     async fn replace_assignment(&mut self, partitions: Vec<TopicPartition>) -> Result<()> {
         let Some(member) = &self.member else { return Ok(()) };
         let committed = self.client.committed_in(member.group(), &partitions).await?;
@@ -96,8 +110,9 @@ impl ConsoleConsumer<'_> {
         self.consumer.clear();
         let added = self.consumer.add(offsets).await;
         if added.is_err() {
-            // Partitions without a leader are not fetched. Clear the assignment, so that the next heartbeat
-            // notices that they are missing and tries again.
+            // Some leaders were not found, so their partitions would count as owned without being fetched.
+            // Drop all partitions, so that the next heartbeat sees that the assignment has not been applied,
+            // and tries again.
             self.consumer.clear();
         }
         Ok(added?)
@@ -118,6 +133,7 @@ impl ConsoleConsumer<'_> {
                     self.consumer.clear();
                     self.must_join = true;
                 }
+                // `assign` looks up the topics again and calls `subscribe`, which rejoins the group.
                 none_if_retriable(self.assign().await)?;
             }
             Some(Membership::Modern(member)) => {
@@ -131,8 +147,8 @@ impl ConsoleConsumer<'_> {
         Ok(())
     }
 
-    /// Applies the coordinator's assignment. After a change, the next heartbeat is sent immediately to
-    /// acknowledge it.
+    /// Applies the result of a modern member's heartbeat. After a change, the next heartbeat is sent
+    /// immediately, to acknowledge the new assignment or to rejoin.
     async fn reconcile(&mut self, outcome: HeartbeatOutcome) -> Result<()> {
         match outcome {
             HeartbeatOutcome::Fenced => self.consumer.clear(),
@@ -173,8 +189,9 @@ impl ConsoleConsumer<'_> {
         let left = timeout(CLOSE_TIMEOUT, async {
             let Some(member) = &self.member else { return };
             if self.must_join {
-                // Leave on a new connection. The coordinator responds in order on each connection, and the
-                // other members can delay its response to the pending join for minutes.
+                // A JoinGroup request may still be pending, and other members can delay its response for
+                // minutes. The coordinator responds in order on each connection, so leave on a new
+                // connection.
                 self.client.disconnect(Destination::Group(member.group())).await;
             } else {
                 self.commit().await;

@@ -1,4 +1,17 @@
-//! Finds the acquired records in a ShareFetch response, and collects their acknowledgements.
+//! Finds the acquired records in a ShareFetch response, and collects their acknowledgements, for
+//! `kafka-console-share-consumer`.
+//!
+//! A response contains whole record batches, and separately the offset ranges that this member has *acquired*
+//! (KIP-932). The two need not match: a batch can contain records that the member has not acquired, and an
+//! acquired offset can have no record. Each acquired offset needs an *outcome*, which is its
+//! [`AcknowledgeType`], so [`Acknowledgements::decide`] walks through the records and the ranges together, in
+//! offset order:
+//!
+//! - For an acquired record, the caller chooses the outcome: accept, release or reject.
+//! - An acquired offset without a record is acknowledged as a gap.
+//! - A record that was not acquired is skipped.
+//!
+//! Consecutive offsets with the same outcome are merged into one `AcknowledgementBatch`.
 
 use std::collections::BTreeMap;
 

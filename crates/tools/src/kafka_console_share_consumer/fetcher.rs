@@ -1,4 +1,18 @@
-//! Fetches the assigned partitions from their leaders.
+//! Fetches the partitions that are assigned to `kafka-console-share-consumer` from all their leaders
+//! concurrently.
+//!
+//! There is one share session (KIP-932) per leader. The caller alternates between [`Fetcher::next_response`]
+//! and [`Fetcher::acknowledge`], and each [`Session`] goes through this cycle:
+//!
+//! 1. `next_response` moves the session from `idle` into a future in `in_flight`, which sends the session's
+//!    pending acknowledgements and then fetches. The future is stored in the fetcher, so canceling
+//!    `next_response` loses no request.
+//! 2. When the response arrives, the session returns to `idle`, and the caller gets the records.
+//! 3. The caller prints the records, and passes their *outcomes* (accept, release or reject) to
+//!    `acknowledge`, which stores them in the idle session for the next step 1.
+//!
+//! The leaders are looked up at the start, when the assignment changes, and after a failed fetch. A session
+//! whose broker no longer leads an assigned partition is closed in step 1, and then dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +48,8 @@ pub(super) struct Fetcher<'a> {
     leaders: BTreeMap<NodeId, Partitions>,
     /// When to look up the leaders next. `None` while all leaders are known.
     next_lookup: Option<Instant>,
-    /// True if the topic did not exist at first and no lookup has found it yet. `None` before the first
+    /// Whether the user must still be told that this tool has caused the topic to be created: true if the
+    /// topic did not exist before the first lookup, and no lookup has found it yet. `None` before the first
     /// lookup.
     is_topic_new: Option<bool>,
     idle: BTreeMap<NodeId, Session<'a>>,
@@ -49,7 +64,7 @@ impl<'a> Fetcher<'a> {
             member,
             assignment,
             leaders: BTreeMap::new(),
-            // The first lookup may create the topic.
+            // Look up the topic without waiting for an assignment, because the lookup may have to create it.
             next_lookup: Some(Instant::now()),
             is_topic_new: None,
             idle: BTreeMap::new(),
@@ -101,7 +116,7 @@ impl<'a> Fetcher<'a> {
         sessions.for_each_concurrent(None, |mut session| async move { session.close().await }).await;
     }
 
-    /// Starts the next request of each session that has none.
+    /// Starts the next request of each idle session, and creates sessions for new leaders.
     fn send(&mut self, limit: AcquireLimit) {
         let mut ready = std::mem::take(&mut self.idle);
         for leader in self.leaders.keys().filter(|leader| !self.busy.contains(*leader)) {
@@ -109,6 +124,7 @@ impl<'a> Fetcher<'a> {
         }
         for (leader, mut session) in ready {
             let partitions = self.leaders.get(&leader).cloned();
+            // An open session without partitions runs once more, to send its acknowledgements and close.
             if partitions.is_some() || session.is_open() {
                 self.busy.insert(leader);
                 self.in_flight.push(Box::pin(async move {

@@ -1,4 +1,4 @@
-//! The share session with one leader (KIP-932).
+//! The share session of `kafka-console-share-consumer` with one leader (KIP-932).
 //!
 //! The session alternates between ShareFetch, which acquires records, and ShareAcknowledge, which sends their
 //! outcomes (accept, release or reject). When the assigned partitions change, the session is closed and a new
@@ -90,7 +90,8 @@ impl<'a> Session<'a> {
     /// An error that is not retriable.
     pub(super) async fn next(&mut self, assigned: Partitions, limit: AcquireLimit) -> Result<FetchedRecords> {
         if assigned != self.partitions {
-            // The member holds no other records, so nothing is lost by starting a new session.
+            // Closing releases all acquired records that have no outcome. There are none to lose, because the
+            // previous response has been processed, and `close` sends its outcomes.
             self.close().await;
             self.partitions = assigned;
         } else if !self.pending_acks.is_empty() {
@@ -104,6 +105,8 @@ impl<'a> Session<'a> {
             return Ok(fetched);
         }
         let result = self.fetch(limit).await;
+        // After an error, the leader's epoch for this session is unknown, so the next fetch opens a new
+        // session.
         self.epoch = if result.is_ok() { next_epoch(self.epoch) } else { OPEN };
         for partition in self.unless_retriable(result)? {
             let checked = check(partition.error_code, partition.error_message.as_deref());

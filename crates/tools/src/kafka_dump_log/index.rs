@@ -1,7 +1,14 @@
-//! Prints and checks offset indexes and time indexes.
+//! Prints and checks offset indexes and time indexes for `kafka-dump-log`.
 //!
-//! Each entry is compared with the log segment of the same name. An index of an active segment may end with
-//! zeros, because Kafka reserves its space in advance.
+//! An entry of an offset index has 8 bytes: an offset relative to the segment's base offset, and a position
+//! in the log file, with 4 bytes each. An entry of a time index has 12 bytes: a timestamp of 8 bytes, and a
+//! relative offset. An index of an active segment may end with zeros, because Kafka reserves its space in
+//! advance.
+//!
+//! Each entry is compared with the log segment of the same name: its offset must be the last offset of a
+//! batch, and its timestamp must be the largest in that batch. Mismatches are collected in [`Problems`],
+//! which the tool prints at the end. With `--index-sanity-check`, only the file's length and its first and
+//! last entries are checked.
 
 use std::{fs, io::Write};
 

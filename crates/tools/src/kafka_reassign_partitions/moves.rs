@@ -1,4 +1,8 @@
-//! The actions that start, show and cancel moves.
+//! `--execute`, `--verify`, `--cancel` and `--list` of `kafka-reassign-partitions`.
+//!
+//! The first three read the *plan*, the file of `--reassignment-json-file`, which can ask for two kinds of
+//! moves: reassignments between brokers, which are sent to the controller, and moves between the log
+//! directories of one broker, which are sent to that broker. Each action handles the reassignments first.
 
 use std::{collections::BTreeSet, time::Duration};
 

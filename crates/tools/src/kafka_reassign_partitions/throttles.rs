@@ -1,4 +1,14 @@
-//! Replication throttles for reassignments, which are dynamic configs of topics and brokers (KIP-73).
+//! Sets and removes the throttles of `kafka-reassign-partitions`, which are dynamic configs of topics and
+//! brokers (KIP-73).
+//!
+//! A throttle between brokers needs two kinds of configs. Each topic lists its throttled replicas as
+//! `partition:broker` pairs, and each broker involved gets the rate limit. Both exist once for the *senders*,
+//! the existing replicas, any of which may be the leader, and once for the *receivers*, the replicas that are
+//! being added. Pairs of values in this file are always in that order. Moves between log directories only
+//! need a rate on the broker.
+//!
+//! `--execute` sets the throttles before it starts the moves. They stay until `--verify` or `--cancel` calls
+//! [`clear`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +39,9 @@ const DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 /// The brokers that send a partition, and those that receive it.
 type SendersAndReceivers = [BTreeSet<NodeId>; 2];
 
-/// Returns the senders and receivers of both running and requested moves. Replicas that a running move is
-/// adding cannot be senders yet.
+/// Returns the senders and receivers of both running and requested moves. Running moves are included because
+/// the new lists replace those in the topic configs, and would otherwise end their throttling. Replicas that
+/// a running move is adding cannot be senders yet.
 fn senders_and_receivers<'a>(
     running: &'a Moves,
     targets: &'a Assignment,

@@ -1,4 +1,10 @@
-//! `--delete`, including the deletion of a group's internal topics.
+//! `kafka-streams-groups --delete`, and the search for a group's internal topics, which `--reset-offsets`
+//! also uses.
+//!
+//! With `--delete-all-internal-topics`, the application's repartition and changelog topics are deleted after
+//! its group. The group's topology lists these topics, but the list can include topics that the application
+//! does not own. A topic is therefore only deleted if it is not an input topic, and if it has a name that
+//! Kafka Streams generates for this application id.
 
 use std::collections::BTreeSet;
 
@@ -61,8 +67,9 @@ fn check_empty(id: &str, listed: &[GroupListing]) -> Result<()> {
     }
 }
 
-/// Returns the repartition and changelog topics that belong only to this group, judging by their names.
-/// Prints an error for each other such topic, and if the group cannot be described.
+/// Returns the repartition and changelog topics in the group's topology whose names show that they belong to
+/// this group. Prints an error for each one with a different name. If the group cannot be described, prints
+/// an error and returns no topics.
 pub(super) async fn internal_topics(client: &Client, id: &str, console: &mut Console) -> Vec<String> {
     let group = match client.streams_group(id).await.map_err(Exception::from_future) {
         Ok(group) => group,
@@ -76,7 +83,7 @@ pub(super) async fn internal_topics(client: &Client, id: &str, console: &mut Con
     let topics = subtopologies.flat_map(|subtopology| {
         subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics)
     });
-    // A source topic can serve as the changelog of its own table.
+    // A source topic can serve as the changelog of its own table, and must not be deleted.
     let names: BTreeSet<&str> =
         topics.map(|topic| topic.name.as_str()).filter(|name| !group.has_input(name)).collect();
     let mut internal = Vec::new();

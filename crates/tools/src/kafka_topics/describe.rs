@@ -28,8 +28,9 @@ pub(super) async fn describe(client: &Client, options: &ParsedOptions, console: 
     let mut cluster = client.cluster().await?;
     let moves = moves(client).await?;
     if current_broker_address(client).await? != source {
-        // The client has switched brokers. The first one may have fenced itself, in which case its metadata
-        // was stale, so fetch the metadata again.
+        // The client has switched brokers between these requests. An Ottla broker that is isolated from the
+        // cluster stops serving clients (it fences itself), and what it reported just before may be stale, so
+        // fetch the metadata again.
         topics = describe_selected(client, options).await?;
         cluster = client.cluster().await?;
     }

@@ -1,6 +1,13 @@
-//! Finds hanging transactions: open transactions of producers that no coordinator will end.
+//! `kafka-transactions find-hanging` (KIP-664): finds transactions that are open in a partition, but that no
+//! coordinator will end.
 //!
-//! Such a transaction holds back the last stable offset, which blocks `read_committed` consumers.
+//! Such a transaction holds back the last stable offset, which blocks `read_committed` consumers. The search
+//! has two steps:
+//!
+//! 1. Ask the brokers for the producers of each partition, and keep those that have an open transaction and
+//!    have not written for longer than `--max-transaction-timeout`.
+//! 2. Ask the coordinators about these producers. A transaction hangs unless a coordinator has a transaction
+//!    of the same producer id that includes the partition.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,19 @@
 //! Tracks a single move from its start to its end, and cancels or retargets it if it cannot complete.
+//!
+//! A move changes a partition's replicas from the list `from` to the list `to`, its *target*. The mover,
+//! which carries out the balancer's plan, sees the move's progress only in cluster snapshots, which may be
+//! stale, and passes each of them to [`RunningMove::check`]. The outcome depends on what the snapshot shows:
+//!
+//! - The move in progress: it continues, except in the cases below.
+//! - The target in place: the first replica is elected as leader, and the move is done.
+//! - Neither: the snapshot is assumed to be stale for [`GRACE_MS`]. After that, the move ends as `Cancelled`
+//!   if another tool has restored the old replicas, and otherwise as `Outdated`.
+//!
+//! A move in progress is cancelled, provided that this is safe, if the mover is stopping or a new replica is
+//! on a broker that must now be drained. A move also cannot complete if its target includes a *lost* replica,
+//! which is one whose broker or log directory the [`Goals`] declare permanently failed. Such a move is
+//! cancelled if it does nothing for the partition's health. Otherwise it is *retargeted*, which means that
+//! another broker takes the place of the lost one, or it is `Stuck` if there is no such broker.
 
 use ottla_types::{Millis, NodeId};
 
@@ -46,16 +61,17 @@ pub(super) fn must_drain(cluster: &Cluster, goals: &Goals, id: NodeId) -> bool {
     goals.leaving.contains(&id) || cluster.broker(id).is_some_and(Broker::is_cordoned)
 }
 
-/// True if only lost replicas have the records of a partition. Its move can neither complete nor be
-/// cancelled, and must not block the repair of other partitions.
+/// True if a partition has no leader and all its old replicas are lost. Its move can then neither complete
+/// nor be cancelled, and must not block the repair of other partitions.
 pub(super) fn is_stranded(cluster: &Cluster, goals: &Goals, partition: &Partition) -> bool {
     let mut old = partition.replicas.iter().filter(|it| !partition.adding.contains(&it.broker));
     partition.leader < 0 && old.all(|it| cluster.is_lost(goals, partition, it))
 }
 
-/// Returns a partition's reassignment if the mover should adopt it. That is the case if the balancer's
-/// throttle list names it, and also if another tool started it and it waits for a lost replica, because it
-/// would otherwise pause all moves forever.
+/// Returns a partition's reassignment if the mover should adopt (take over) it. It adopts the reassignments
+/// of earlier balancers, which it recognizes by their entries in the list of throttled replicas. It also
+/// adopts another tool's reassignment that waits for a lost replica, because that one would never end, and
+/// the mover does not start ordinary moves while another tool is moving a partition.
 pub(super) fn adoptable_move(
     cluster: &Cluster,
     goals: &Goals,
@@ -198,7 +214,8 @@ impl RunningMove {
         let is_stuck =
             cluster.lost(goals, partition).any(|id| self.planned.to.contains(&id) && !may_appear(&id));
         let must_leave = partition.target().any(|id| is_new(&id) && must_drain(cluster, goals, id));
-        // A partition that has lost a replica keeps every new replica that has caught up.
+        // A stuck move is still useful if one of its new replicas has caught up, or if it replaces a failed
+        // replica.
         let has_copy = partition.replicas.iter().any(|it| it.in_sync && is_new(&it.broker));
         // Whether the move replaces a failed replica is read from the snapshot and not from this mover's
         // goals, because another command may have started it.
@@ -213,6 +230,7 @@ impl RunningMove {
         let lacks_old = partition.replicas.iter().any(|it| !is_new(&it.broker) && !cluster.is_healthy(it));
         let must_end = is_useless || (is_stopping && !(lacks_old && has_copy));
         if must_end && self.may_cancel(cluster, goals, topic, partition) {
+            // The move ends once a later snapshot no longer shows it.
             self.cancel(cluster, goals, partition, actions);
         } else if is_stopping {
             return MoveStatus::Ended(PlanEnd::Stopped);
@@ -239,8 +257,9 @@ impl RunningMove {
         if !partition.is_reassigning() {
             return rollback_dirs(cluster, partition).next().is_some();
         }
-        // After a change of target, the replicas that the earlier target added count as old ones, so a
-        // cancellation would keep them.
+        // If the numbers of added and removed replicas differ, the target may have been changed. The replicas
+        // that the earlier target added then count as old ones, so a cancellation would keep them and change
+        // the replication factor.
         if partition.adding.len() != partition.removing.len() && !self.resizes(goals) {
             return false;
         }

@@ -1,8 +1,15 @@
-//! Decides which moves may run at the same time.
+//! Decides which partition moves may run at the same time, so that copying does not overload a broker.
 //!
-//! Each broker has `moves_per_broker` *slots*, and a move takes one on every broker that sends or receives
-//! its data. Slots are counted in units of *weight*, so that moves of empty partitions can share one. A move
-//! also needs enough free space in its destination log directories.
+//! For each cluster snapshot, the mover builds a new [`Slots`], registers its running moves with
+//! [`Slots::occupy`], and asks [`Slots::try_admit`] for each waiting move. Each broker has `moves_per_broker`
+//! *slots*, and a move takes one on every broker that sends or receives its data. Slots are counted in units
+//! of *weight*, so that moves of empty partitions can share one. A move also needs enough free space in its
+//! destination log directories.
+//!
+//! *Urgent* moves, which replace a permanently failed replica or lower the replication factor, must not wait
+//! for ordinary ones, so they compete for slots only with each other. An urgent move that finds no free slot
+//! *claims* (reserves) one on each of its brokers. Otherwise the moves of partitions with more healthy
+//! replicas could keep taking the slots that it needs.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +99,7 @@ impl<'a> Slots<'a> {
         partition.leader >= 0 && receivers(planned).all(has_room)
     }
 
-    /// True if a running move will free a slot for urgent moves.
+    /// True if a running move will free a slot for urgent moves. If none will, waiting does not help them.
     pub(super) fn will_free_urgent(&self) -> bool {
         !self.urgent.is_empty() || self.leader_changes > 0
     }

@@ -1,4 +1,5 @@
-//! Finds another target for a running move.
+//! Finds another target (list of replicas) for a running reassignment that cannot complete, because a replica
+//! of its target is *lost*: its broker or log directory has failed permanently.
 
 use ottla_types::NodeId;
 

@@ -41,8 +41,8 @@ impl Mover {
                 }
             }
         }
-        // Moves between log directories cannot be adopted, so their brokers keep the rate until these moves
-        // end.
+        // A mover cannot take over the moves between log directories that an earlier mover has started, so
+        // they are not among its running moves. Their brokers keep the throttle rate until these moves end.
         let replicas = cluster.partitions().flat_map(|(_, partition)| &partition.replicas);
         let copying: Vec<NodeId> = replicas.filter(|it| it.future.is_some()).map(|it| it.broker).collect();
         for broker in cluster.brokers.iter().filter(|broker| broker.running) {

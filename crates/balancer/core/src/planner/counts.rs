@@ -1,6 +1,14 @@
-//! Balances replica counts: across brokers, across the log directories of a broker, and for each topic.
+//! The passes of the balancer's planner that even out replica counts.
 //!
-//! A *slot* is a replica, and a *bin* is a broker or a log directory (see [`super::model`]).
+//! They move replicas in the planner's in-memory [`Model`], and the planner repeats all its passes in
+//! *rounds* until none of them changes anything. A *slot* is a replica, a *node* is a broker, and a *bin* is
+//! a broker or a log directory, which is *open* if it accepts replicas. A bin's `weight[0]` is its size in
+//! bytes.
+//!
+//! - [`even_brokers`] and [`even_dirs`] even out the total counts. [`level`] decides between which bins a
+//!   replica moves, and [`choose`] decides which replica.
+//! - [`even_topics`] spreads each topic over the brokers. Where a move would unbalance the totals, it moves a
+//!   replica of another topic in the opposite direction.
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -14,8 +22,8 @@ use super::{
 };
 use crate::Reason;
 
-/// Divided by the number of replicas in the cluster, this gives the number of candidates that are compared
-/// for one move.
+/// Budget that keeps planning fast in large clusters. The number of candidates that are compared for one move
+/// is this number divided by the number of replicas in the cluster.
 const COMPARISONS: usize = 1_000_000;
 /// Minimum number of candidates that are compared for one move, however large the cluster is.
 const MIN_COMPARED: usize = 6;
@@ -108,6 +116,7 @@ pub(super) fn even_topics(model: &mut Model<'_>) {
         if slots.len() <= TOPIC_SLACK || model.open.is_empty() {
             continue;
         }
+        // Spreading starts above `slack`, but continues to a lower limit so that it is not soon needed again.
         let slack = TOPIC_SLACK.max(model.siblings(slots.start).len() + 1);
         if spread_topic(model, topic, slack) {
             while spread_topic(model, topic, slack - 2) {}

@@ -1,9 +1,22 @@
-//! Removes *detours*: unnecessary copies that the earlier greedy steps have added to the plan. A *slot* is a
-//! replica (see [`super::model`]).
+//! Shortens the balancer's plan by removing *detours*: unnecessary copies that greedy planning has added.
 //!
-//! Moving one replica along each edge of a cycle of brokers leaves all replica counts unchanged. The cost of
-//! an edge is the number of copies that it adds to the plan, so a cycle with a negative total cost makes the
-//! plan shorter. This is negative cycle cancelling, as in minimum-cost flow algorithms.
+//! The planner moves replicas one at a time in an in-memory [`Model`], and each replica that ends up in a new
+//! location is a *copy*, whose data must be transferred. It may, for example, move one replica from broker A
+//! to B and later another from B to C, although a single copy from A to C gives the same replica counts.
+//!
+//! To find such cases, [`remove`] builds a graph whose vertices are the brokers. An edge is the cheapest move
+//! of a *slot* (a replica) from one broker to another, and its cost is the number of copies that this move
+//! adds to the plan:
+//!
+//! | Cost | Move |
+//! |---|---|
+//! | -1 | A copy returns to a broker that originally had the partition. |
+//! | 0 | A copy goes to a different new broker, or an original replica goes to a broker that had the partition. |
+//! | 1 | An original replica goes to a new broker. |
+//!
+//! Moving one replica along each edge of a cycle leaves all replica counts unchanged, so a cycle with a
+//! negative total cost saves copies and keeps the balance. This is negative cycle cancelling, as in
+//! minimum-cost flow algorithms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +30,9 @@ const MAX_WORK: usize = 30_000_000;
 /// Maximum number of times that the graph is built. Any remaining detours stay in the plan.
 const MAX_GRAPHS: usize = 4;
 
-/// The cost of an edge, and the slot that moves. Without a slot, two brokers only exchange their counts.
+/// The cost of an edge, and the slot that moves. An edge needs no slot if it leads to a broker with exactly
+/// one replica more, because omitting that move merely swaps the two brokers' counts, which is equally
+/// balanced.
 type Edge = (i8, Option<usize>);
 
 /// Indexes of the slots that can move cheaply, from which the edges between brokers are computed.
@@ -35,6 +50,7 @@ pub(super) fn remove(model: &mut Model<'_>) {
     let mut work = 0;
     for _ in 0..MAX_GRAPHS {
         work += open.len() * open.len() * TRIED / 8;
+        // `uses_low_thresholds` is false until a replica has moved, and until then there can be no detour.
         if !model.uses_low_thresholds || work > MAX_WORK {
             return;
         }
@@ -95,7 +111,9 @@ impl Graph {
         let copy =
             copies.take(if model.is_barred(from, to) { 0 } else { TRIED }).find(|&slot| is_valid(slot));
         let cheap = returning.into_iter().chain(copy).map(priced).chain(exchange).min();
-        // Another edge of a cycle may need a partition that has moved already.
+        // The remaining moves copy an original replica. A partition without a copy is preferred, because
+        // another edge of the cycle may need one that has a copy, and a cycle can use each partition only
+        // once.
         let has_moved = |&slot: &usize| model.partition_of(slot).slots.clone().any(|one| model.is_copy(one));
         cheap.or_else(|| model.candidates(from, to).take(4).min_by_key(has_moved).map(priced))
     }

@@ -1,6 +1,13 @@
-//! Models file systems and their free space.
+//! Tracks the free space of file systems for the balancer's planner, so that no plan overfills a disk.
 //!
-//! A *slot* is a replica, and a *bin* is a broker or a log directory (see [`super::model`]).
+//! The planner tries out *steps*, each of which moves a *slot* (a replica) to a *bin* (a broker or a log
+//! directory) in an in-memory [`Model`]. When the model is built, [`Model::add_disks`] groups the log
+//! directories into file systems, and subtracts the bytes that running moves have yet to copy. Before each
+//! step, [`Model::dirs_with_room`] finds the directories that can take the replica.
+//!
+//! No step may fill a disk beyond the *disk limit*, a configured percentage of its size. Steps that only
+//! balance the load must also leave a *margin* below the limit, because otherwise a little growth would force
+//! the replica to move again. [`FillLimit`] says which rule applies to a step.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +55,8 @@ pub(super) enum FillLimit {
     LastResort,
     /// Up to the disk limit.
     ToLimit,
-    /// Up to one [`Disk::margin`] below the limit, or two margins while the plan has no copy yet.
+    /// Up to one [`Disk::margin`] below the limit. The first replica that a plan moves needs two margins, so
+    /// that a small change in free space does not start new moves.
     ToMargin,
 }
 
@@ -80,7 +88,8 @@ impl Model<'_> {
         dirs.filter(move |&dir| takes && self.bins[dir].open && self.disk(Some(dir)).is_some_and(has_room))
     }
 
-    /// Returns the bytes that a slot takes on its disk.
+    /// Returns the bytes that a slot takes on its disk: the replica's own size if it is at its original
+    /// location (its home), and otherwise the size of the leader's log, which it will copy.
     pub(super) fn stored(&self, slot: usize) -> u64 {
         let Slot { node, dir, .. } = self.slots[slot];
         self.home(slot, node)

@@ -1,7 +1,13 @@
-//! Balances leader counts. Reordering the replicas of a partition costs nothing, so replicas are only copied
-//! as a last resort, by swapping a leader replica with a follower replica of another broker.
+//! The pass of the balancer's planner that evens out the number of partitions that each broker leads.
 //!
-//! A *slot* is a replica (see [`super::model`]).
+//! It works on the planner's in-memory [`Model`], in which a *slot* is a replica. [`level`] picks pairs of
+//! brokers between which a leadership should shift, and there are two ways to shift one:
+//!
+//! 1. An election makes a *successor* the leader, which is a follower that is already on the receiving
+//!    broker. This only reorders the partition's replicas, so it costs nothing.
+//! 2. A *swap* moves a leader replica to the receiving broker, and usually a follower replica of another
+//!    partition back, so that the replica counts stay even. This copies data, so it is the last resort, and
+//!    it is only made if it does not unbalance topics, bytes or traffic.
 
 use std::{
     cmp::Reverse,
@@ -26,7 +32,7 @@ struct Leaders<'m, 'a> {
     successors: Vec<BTreeMap<usize, Vec<usize>>>,
     /// Maximum number of copies that one change may add to the plan. `None` forbids swaps altogether.
     budget: Option<i8>,
-    /// Pairs of brokers for which no swap was found. They are tried again in the next round.
+    /// Pairs of brokers for which no swap was found within the current `budget`.
     blocked: BTreeSet<(usize, usize)>,
     scale: Scale,
 }
@@ -124,6 +130,8 @@ impl Units for Leaders<'_, '_> {
     fn shift(&mut self, from: usize, to: usize) -> bool {
         let successors = self.valid_successors(from, to, COMPARED).to_vec();
         let model = &*self.model;
+        // Prefers the topic of which `from` leads the most partitions compared with `to`, then a partition
+        // that `to` leads in the real cluster, and then one that moves for a more urgent reason anyway.
         let best = successors.into_iter().min_by_key(|&slot| {
             let partition = model.partition_of(slot);
             let surplus =

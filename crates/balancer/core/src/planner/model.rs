@@ -1,10 +1,18 @@
 //! The planner's mutable model of the cluster.
 //!
-//! Everything is identified by its index in one of the lists of [`Model`]. A *slot* is a replica, which keeps
-//! its index when a step moves it, and remembers its original location as its *home*. A *bin* is a place that
-//! holds replicas, either a broker or a log directory, so that the same algorithms can balance both. A bin is
-//! *open* if it accepts replicas. A *node* is a broker, and a *copy* is a slot at a new location, whose data
-//! must be copied there.
+//! The balancer's planner builds a [`Model`] from a cluster snapshot, and improves it in *steps*, each of
+//! which moves one replica or one leadership in memory only (see `steps.rs`). The plan is the difference
+//! between the final model and the snapshot, so a replica that moves several times is copied at most once.
+//!
+//! Everything is identified by its index in one of the lists of [`Model`]:
+//!
+//! - A *node* is a broker. It is *closed* if it is cordoned, or *leaving* (to be drained).
+//! - A *bin* is a place that holds replicas, either a broker or a log directory, so that the same algorithms
+//!   can balance both. A bin is *open* if it accepts replicas.
+//! - A *disk* is a file system, which several log directories may share.
+//! - A *slot* is a replica. It keeps its index when a step moves it, and remembers its original location as
+//!   its *home*. A slot at a new location is a *copy*, because its data must be copied there.
+//! - A replica is *lost* if the [`Goals`] declare its broker or log directory permanently failed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,10 +28,11 @@ use crate::{Broker, Cluster, Dir, Goals, Partition, Reason, Topic};
 /// smaller topics, the slots are scanned instead.
 const BROKERS_PER_REPLICA: usize = 16;
 
-/// Restricts a plan to the selected partitions, and to their replicas that must leave. `None` pursues all
-/// goals for all partitions.
+/// Restricts a plan to the selected partitions, and within them to the replicas that are lost or on a closed
+/// broker. `None` pursues all goals for all partitions.
 pub(super) type Scope<'a> = Option<&'a dyn Fn(&Topic, &Partition) -> bool>;
-/// Partitions whose moves would reduce rack diversity without the operator's consent, by topic id and index.
+/// Partitions, by topic id and index, for which a first plan had a move that reduces rack diversity without
+/// the operator's consent. The second plan may move their replicas only in ways that keep it.
 pub(super) type Withheld = BTreeSet<(TopicId, i32)>;
 
 /// The inputs for each partition of a new model.
@@ -51,7 +60,8 @@ pub(super) struct Model<'a> {
     pub(super) all_goals: bool,
     /// Number of changes so far.
     pub(super) steps: usize,
-    /// True once the plan contains a copy, after which the lower thresholds apply.
+    /// True once a step has moved a replica. Only a large imbalance justifies the first copy, so that small
+    /// drifts cause no moves, but later steps use lower thresholds to leave the cluster well balanced.
     pub(super) uses_low_thresholds: bool,
 }
 
@@ -61,8 +71,8 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) rack: usize,
     pub(super) running: bool,
-    /// True if a log directory is offline. See
-    /// [`FillLimit::LastResort`](super::disks::FillLimit::LastResort).
+    /// True if a log directory is offline. Such a broker only receives replicas that must leave another
+    /// broker, because the offline directory may contain an old log of the partition.
     pub(super) degraded: bool,
     /// True if it is leaving or cordoned. No reassignment may then target it, even if it already has the
     /// replica.
@@ -74,8 +84,8 @@ pub(super) struct Node {
     pub(super) single_replica_partitions: usize,
     /// The movable slots, sorted by a hash of the partition so that neighbors belong to different topics.
     pub(super) movable: BTreeSet<(u32, usize)>,
-    /// For each rack, the number of movable slots that must not move there. Empty unless the broker is
-    /// running.
+    /// For each rack, the number of movable slots that must not move there because that would worsen their
+    /// partition's spread over racks. Empty unless the broker is running.
     pub(super) barred: Vec<usize>,
 }
 
@@ -111,14 +121,15 @@ pub(super) struct PartitionState<'a> {
     pub(super) leader_slot: Option<usize>,
     /// The broker that led before the first step.
     pub(super) original_leader: Option<usize>,
-    /// True if nothing may change.
+    /// True if nothing may change, because the partition is already moving, has no running leader, or lists a
+    /// broker twice.
     pub(super) fixed: bool,
     pub(super) in_scope: bool,
     /// True if it is in [`Withheld`].
     pub(super) keeps_racks: bool,
     /// Number of in-sync replicas on running brokers before the first step.
     pub(super) healthy_replicas: usize,
-    /// True if it is in [`Goals::pinned`].
+    /// True if it must not move to balance bytes or traffic (see [`Goals::pinned`]).
     pub(super) pinned: bool,
     /// The most urgent goal for which one of its slots has moved.
     pub(super) reason: Reason,

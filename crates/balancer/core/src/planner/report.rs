@@ -1,5 +1,13 @@
-//! Turns the final model into a plan. A *slot* is a replica, and its *home* is its original location (see
-//! [`super::model`]).
+//! The last stage of the balancer's planner, which turns its model of the cluster into a [`Plan`].
+//!
+//! The earlier stages have moved replicas and leaderships in an in-memory [`Model`]. This file compares the
+//! result with the original state, emits one [`Move`] for each partition that differs, and explains the goals
+//! that were not reached.
+//!
+//! In the model, a *slot* is a replica, its *home* is its original location, and it is a *copy* if it has
+//! moved to a new one. A replica is *lost* if its broker or log directory has failed permanently. A slot is
+//! *closed* if it is lost, or if its broker is cordoned or being drained. A *bin* is a broker or a log
+//! directory, and is *open* if it accepts replicas.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +44,8 @@ pub(super) fn report(model: &Model<'_>, cluster: &Cluster) -> Plan {
     }
 }
 
-/// Returns the running brokers whose lost replicas the plan replaces.
+/// Returns the running brokers whose lost replicas the plan replaces. On a running broker, a replica can only
+/// be lost because its log directory has failed.
 fn failed_dirs(model: &Model<'_>) -> BTreeSet<NodeId> {
     let replaced = model.slots.iter().filter(|slot| slot.home.lost && slot.node != slot.home.node);
     replaced
@@ -71,6 +80,8 @@ fn move_of(model: &Model<'_>, state: &PartitionState<'_>) -> Option<Move> {
     }
     let from: Vec<_> = partition.brokers().collect();
     let mut to: Vec<_> = state.slots.clone().map(|slot| model.nodes[model.slots[slot].node].id).collect();
+    // The leader goes first, and the other replicas keep their order. A partition that keeps a closed slot is
+    // not reordered, because that would take a reassignment, which must not include such a slot.
     if !model.has_closed_slot(state.slots.start) || to != from {
         to.sort_by_key(|&id| (id != leader, from.iter().position(|&old| old == id).unwrap_or(usize::MAX)));
     }
@@ -142,8 +153,8 @@ fn problems(model: &Model<'_>) -> Vec<Problem> {
         .extend(no_room.first().map(|one| Problem::NoRoom { partitions: no_room.len(), topic: name(one) }));
     problems
         .extend(offline.first().map(|one| Problem::Offline { partitions: offline.len(), topic: name(one) }));
-    // Full disks are not reported for a drain, which does not try to relieve them, nor for a closed log
-    // directory that has been emptied.
+    // Full disks are not reported for a drain, which does not try to relieve them, nor for an emptied log
+    // directory that accepts no replicas.
     for bin in model.bins.iter().filter(|bin| model.all_goals && (bin.open || bin.count > 0)) {
         if let Some((dir, _)) = bin.dir.filter(|&(dir, disk)| !dir.offline && model.disks[disk].excess() > 0)
         {

@@ -1,6 +1,16 @@
-//! Moves that safety requires: away from leaving brokers, to other racks, and off full disks.
+//! The passes of the balancer's planner that make the moves which safety requires.
 //!
-//! A *slot* is a replica (see [`super::model`]). A broker is *closed* if it is leaving or cordoned.
+//! They change the planner's in-memory [`Model`], in which a *slot* is a replica, and they run in this order
+//! before any pass that balances the load:
+//!
+//! 1. [`evict`] moves replicas out of cordoned log directories, and moves all *closed* slots to other
+//!    brokers. A slot is closed if its broker is closed (cordoned or being drained), or if it is *lost*,
+//!    which means that its broker or log directory has failed permanently.
+//! 2. [`spread_over_racks`] separates the replicas of a partition that share a rack unnecessarily.
+//! 3. [`relieve_disks`] moves replicas off the disks that are fuller than the configured limit.
+//!
+//! A plan either pursues all goals (`Model::all_goals`), or is restricted to the closed slots of some
+//! partitions, as for a drain or for replacing lost replicas.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -45,7 +55,8 @@ pub(super) fn evict(model: &mut Model<'_>) {
     }
 }
 
-/// Returns the number of other replicas that the new rack of a leaving slot may have.
+/// Returns the maximum number of the partition's other replicas that may be in the rack to which a slot
+/// moves. There is a limit only if the partition must keep its rack diversity.
 fn most_in_rack(model: &Model<'_>, slot: usize) -> usize {
     if model.partition_of(slot).keeps_racks {
         model.others_in_rack(slot, model.rack(slot))
@@ -62,8 +73,9 @@ fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
     let takers = model.open.iter().filter(|&&to| model.accepts(slot, to, FillLimit::LastResort));
     let racks: Vec<_> = takers.take(slots.len()).map(|&to| model.nodes[to].rack).collect();
     if racks.len() < slots.len() || model.partition_of(slot).keeps_racks {
-        // The exception is replacing only some of the lost replicas, which a plan for all goals leaves to the
-        // plan for lost replicas.
+        // Not all of these replicas may be able to move. Moving only some is allowed if all are lost, because
+        // each new replica restores redundancy, but only in a restricted plan such as the one for lost
+        // replicas.
         if model.all_goals || slots.iter().any(|&slot| !model.slots[slot].home.lost) {
             return;
         }
@@ -97,7 +109,8 @@ pub(super) fn spread_over_racks(model: &mut Model<'_>) {
     }
 }
 
-/// Moves replicas off each disk that is above its limit, until its margin is free too.
+/// Moves replicas off each disk that is above its limit, until it is below the limit by its margin, which
+/// leaves space for growth.
 pub(super) fn relieve_disks(model: &mut Model<'_>) {
     for dir in model.nodes.len()..model.bins.len() {
         let Some(disk) = model.disk(Some(dir)).filter(|&disk| model.disks[disk].excess() > 0) else {

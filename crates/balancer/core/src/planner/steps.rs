@@ -1,7 +1,17 @@
-//! Queries about single steps, and the steps themselves. Only this module changes the model.
+//! The operations with which the balancer's planner tries out moves on its in-memory model of the cluster.
 //!
-//! A *step* moves one replica or one leadership. A *slot* is a replica, and a *bin* is a broker or a log
-//! directory (see [`super::model`]).
+//! A *step* moves one replica ([`Model::relocate`]) or one leadership ([`Model::elect`]). The planner's
+//! passes use the queries in this file to find a step that is allowed and cheap. Each step also updates the
+//! cached counts of brokers, disks and topics, so the passes change the model only through this file.
+//!
+//! All arguments are indexes into the model's lists:
+//!
+//! - A *slot* is a replica. Its *home* is its location before the first step, and it is a *copy* if it is now
+//!   at a location where its partition had no replica, so that the plan must copy data there.
+//! - A *node* is a broker, and a *bin* is either a broker or a log directory. The brokers come first among
+//!   the bins, so an index below `nodes.len()` is a broker. A bin is *open* if it accepts replicas.
+//! - A slot is *closed* if it must not stay on its broker: the broker is cordoned or being drained, or the
+//!   replica is *lost* because its broker or log directory has failed permanently.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +54,8 @@ impl<'a> Model<'a> {
         i8::from(!returns) - i8::from(self.is_copy(slot))
     }
 
-    /// True if a partition may be changed to balance the load.
+    /// True if a partition may be changed to balance the load, which requires that all its replicas are on
+    /// open brokers and that none is lost.
     pub(super) fn may_rebalance(&self, partition: usize) -> bool {
         let PartitionState { fixed, ref slots, .. } = self.partitions[partition];
         !fixed && slots.clone().all(|slot| self.bins[self.slots[slot].node].open && !self.is_closed(slot))
@@ -67,7 +78,7 @@ impl<'a> Model<'a> {
         self.closed_slots(self.slots[slot].partition).next().is_some()
     }
 
-    /// True if the slot's broker stays, and is in sync after the move.
+    /// True if the slot's broker is open, and its replica will be in sync once the plan has been carried out.
     pub(super) fn can_lead(&self, slot: usize) -> bool {
         let node = self.slots[slot].node;
         self.bins[node].open && self.home(slot, node).is_none_or(|home| home.in_sync)
@@ -115,7 +126,7 @@ impl<'a> Model<'a> {
     }
 
     /// Returns the slots that may move between two open bins. The iteration starts at a different position
-    /// after each step.
+    /// after each step, so that callers that take only the first few do not always see the same slots.
     pub(super) fn candidates(&self, from: usize, to: usize) -> impl Iterator<Item = usize> {
         let node = self.bins[from].node;
         let movable = &self.nodes[node].movable;
@@ -168,8 +179,8 @@ impl<'a> Model<'a> {
             if was_moved { reason.min(self.partitions[partition].reason) } else { reason };
         let changes_broker = self.slots[slot].node != node;
         self.account_for(slot, -1);
-        // If the plan moves a replica back to its broker and its original log directory is unknown, it stays
-        // in that directory.
+        // If the slot returns to a broker on which the replica's log directory is unknown, no directory is
+        // recorded, so that the slot matches its home again and does not count as a copy.
         let dir = (former != Some(None)).then_some(dir);
         self.slots[slot].node = node;
         self.slots[slot].dir = dir;
@@ -177,8 +188,8 @@ impl<'a> Model<'a> {
         self.steps += 1;
         self.uses_low_thresholds = true;
         if !changes_broker && self.has_closed_slot(slot) {
-            // The replicas of this partition cannot be reordered, and every move ends with the election of
-            // the first one.
+            // A partition with a closed slot cannot be reassigned, so its replicas keep their order. Every
+            // move ends with a preferred leader election, so the first replica will become the leader.
             if self.slots[slots.start].home.in_sync && self.nodes[self.slots[slots.start].node].running {
                 self.elect(slots.start);
             }
@@ -274,8 +285,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Updates the counts of racks that a slot must not move to. Only racks that hold a replica of its
-    /// partition can be barred.
+    /// Updates the broker's `barred` counts, which say for each rack how many of its slots must not move
+    /// there (see [`Self::is_barred`]). Only racks that hold a replica of the slot's partition can be barred.
     fn count_barred(&mut self, slot: usize, sign: isize) {
         let Slot { node, movable, .. } = self.slots[slot];
         if !movable || !self.nodes[node].running {

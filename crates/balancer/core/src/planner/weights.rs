@@ -1,11 +1,17 @@
-//! Balances bytes and traffic, using moves and swaps that keep the replica counts balanced.
+//! The pass of the balancer's planner that evens out bytes and traffic.
 //!
-//! Every step lowers a single objective: the sum of the squares of all bins' bytes and traffic, each relative
-//! to its mean. The two goals therefore cannot undo each other's work.
+//! It works on the planner's in-memory [`Model`], in which a *slot* is a replica and a *bin* is a broker or a
+//! log directory. A *weight* is the pair `[bytes, traffic]`, and a *gap* is the difference between the
+//! weights of two bins, relative to the mean.
 //!
-//! A *slot* is a replica, and a *bin* is a broker or a log directory (see [`super::model`]). A *weight* is
-//! the pair `[bytes, traffic]`, and a *gap* is the difference between the weights of two bins, relative to
-//! the mean.
+//! An earlier pass has evened out the replica counts, which must stay even. The most loaded bin therefore
+//! *trades* with a less loaded one: it swaps a heavy replica (`out`) for a light one (`back`), or for nothing
+//! if it has more replicas. Every swap must lower a single objective, the sum of the squares of all bins'
+//! bytes and traffic, each relative to its mean, so that the two goals cannot undo each other's work. The
+//! amount by which a swap lowers that sum is its *gain*.
+//!
+//! Sizes and traffic always drift a little, which must not cause moves. The first replica that a plan moves
+//! therefore needs a larger gap and a larger gain than later ones (see `Model::uses_low_thresholds`).
 
 use super::model::Model;
 use crate::Reason;
@@ -35,7 +41,7 @@ pub(super) struct Scale([f64; 2]);
 pub(super) struct SwapCandidate {
     /// `None` stands for a move without a swap.
     pub(super) slot: Option<usize>,
-    /// See [`Model::cost`].
+    /// The number of replica copies that the move adds to the plan: -1, 0 or 1.
     pub(super) cost: i8,
     weight: [f64; 2],
     topic: Option<usize>,
@@ -107,7 +113,8 @@ pub(super) fn is_harmless(
     stays_even || out.weight == back.weight || gain >= (drift(model, gap) - 1e-9) * moved
 }
 
-/// Returns the gain for each unit of moved weight that a drift can cause. It is 0 after the first copy.
+/// Returns the gain per unit of moved weight that could be due to [`DRIFT`] alone, and that a swap must
+/// therefore exceed. It is 0 once the plan has moved a replica.
 fn drift(model: &Model<'_>, gap: [f64; 2]) -> f64 {
     if model.uses_low_thresholds { 0.0 } else { DRIFT * (1.0 + gap[0].abs() + gap[1].abs()) }
 }

@@ -55,8 +55,8 @@ fn rate(config: &Config, key: &str) -> Option<u64> {
     let rate: u64 = entry.value.as_deref()?.parse().ok()?;
     match entry.config_source {
         OF_BROKER => Some(rate),
-        // Only an operator sets a cluster-wide rate. It is rounded so that it can never be mistaken for one
-        // with the balancer's mark.
+        // Only an operator sets a cluster-wide rate. The balancer recognizes its own rates by their last
+        // three digits, so these are zeroed to keep it from mistaking this rate for its own.
         OF_ALL_BROKERS => Some(rate - rate % 1000),
         _ => None,
     }

@@ -1,4 +1,14 @@
-//! The part of a group's page that only share groups have.
+//! The part of a group's page in the console that only share groups have.
+//!
+//! It adds up what the partition leaders report about the group's share partitions (the `queues` of their
+//! reports):
+//!
+//! - *Open records* were delivered and are not finished, and *retries* are those whose first delivery has
+//!   failed.
+//! - With `ottla.share.key.order.enable`, a record *waits for its key* until the earlier records with the
+//!   same key are finished.
+//! - A record that the group has given up on *waits for a dead letter* until its entry in the group's dead
+//!   letter topic is written.
 
 use maud::{Markup, html};
 use ottla_report::SharePartitionReport;
@@ -10,7 +20,8 @@ use crate::{
     request::Request,
 };
 
-/// Returns the record counts of a share group, its blocking key, and a link to its dead letters.
+/// Returns the record counts of a share group, the key that holds back the most records, and a link to its
+/// dead letters.
 pub(super) async fn show(request: &Request, details: &GroupDetails) -> Markup {
     let loaded = details.reports.all().flat_map(|it| &it.queues).filter(|it| it.load_error.is_none());
     let share_partitions: Vec<&SharePartitionReport> = loaded.collect();
@@ -50,6 +61,7 @@ async fn blocking_key(
     let position = details.positions.iter().find(|it| {
         *it.partition.topic == share_partition.topic && it.partition.partition == share_partition.partition
     })?;
+    // The report has only the offset of the blocking record, so the record is fetched to get its key.
     let source = PartitionSource {
         request,
         topic: &share_partition.topic,

@@ -1,4 +1,14 @@
-//! Encodes the key or value of a new record with a schema from the registry.
+//! Lets the console's form for writing a record take a key or value as JSON, and encodes it with a schema
+//! from the registry.
+//!
+//! The form writes a new record or an edited copy of an *original* one, and has an [`InitialValues`] for each
+//! of the key and the value:
+//!
+//! 1. [`InitialValues::of`] decodes the original's bytes to the JSON that the user edits.
+//! 2. [`InitialValues::preselect_schema`] suggests a subject and a version, which [`InitialValues::inputs`]
+//!    shows.
+//! 3. [`InitialValues::encode`] encodes the submitted JSON with the selected schema, and identifies the
+//!    schema as a serializer would: by an id before the payload, or by a GUID in a record header.
 
 use maud::{Markup, html};
 use ottla_records::RecordView;
@@ -65,6 +75,8 @@ impl InitialValues {
                     self.selection.subject = found.subject;
                     self.selection.version = found.version.to_string();
                 }
+                // Without a subject, the JSON could not be encoded again, so treat the original as plain
+                // bytes.
                 Err(_) => *self = Self::default(),
             }
         } else if !request.is_post
@@ -120,6 +132,7 @@ impl InitialValues {
     ) -> Result<()> {
         let typed = if part == KeyOrValue::Key { &mut record.key } else { &mut record.value };
         let selection = SchemaSelection::from_request(request, part).unwrap_or_default();
+        // The form has not submitted this key or value, so its bytes stay as they are.
         if request.param(part.name()).is_none() {
             return Ok(());
         }

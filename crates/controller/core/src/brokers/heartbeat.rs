@@ -1,4 +1,18 @@
-//! BrokerHeartbeat: renews a broker's session and changes its state on request (KIP-631, KIP-858, KIP-1066).
+//! Handles BrokerHeartbeat on the active controller (KIP-631, KIP-858, KIP-1066).
+//!
+//! A heartbeat renews the broker's session, and can request a change of its state ([`BrokerTransition`]):
+//!
+//! | State | Condition | Transition |
+//! |---|---|---|
+//! | fenced | wants to serve, and has read its own registration | `Unfenced` |
+//! | unfenced | wants to be fenced | `Fenced` |
+//! | unfenced | wants to shut down, but still leads partitions | `ShuttingDown`: its leaderships move |
+//! | shutting down | leads nothing, and all active brokers know that | `ShutDown`: fenced, and may exit |
+//! | any other | wants to shut down, and leads nothing | `ShutDown` |
+//!
+//! The heartbeat also reports failed and cordoned log directories. Ottla's brokers add two tagged fields,
+//! which are passed on to other modules: the state of their logs in leaderless partitions (`recovery`), and
+//! the brokers that they cannot reach (`reachability`).
 
 use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_metadata::BrokerRegistration;
@@ -27,8 +41,8 @@ impl DecisionBuilder<'_, '_> {
             return response;
         }
         let broker = self.image().broker(id).cloned().expect("the broker epoch was checked");
-        // A longer gap between heartbeats suggests that the broker was paused, in which case reports that it
-        // is unreachable are out of date.
+        // Reports that followers cannot reach this broker are acted on only if its heartbeats are steady. A
+        // longer gap suggests that the broker was paused, in which case those reports are out of date.
         let recently = self.ctx.now.plus(-self.state.settings.broker_session_timeout_ms * 2 / 3);
         let is_steady = self.soft.has_heartbeat_after(id, broker.epoch, recently);
         self.soft.record_heartbeat(
@@ -38,6 +52,8 @@ impl DecisionBuilder<'_, '_> {
             self.ctx.now,
             self.state,
         );
+        // Unclean elections skip an unfenced broker that may be dead, so they are retried below now that it
+        // has proved to be alive. This must be read first, because `store_log_reports` clears the suspicion.
         let seemed_dead = broker.is_active() && self.soft.recovery.may_be_dead(id);
         self.store_log_reports(&broker, request);
         // The broker epoch is the offset of the broker's registration record.

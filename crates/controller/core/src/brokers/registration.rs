@@ -1,4 +1,14 @@
-//! BrokerRegistration: registers a broker at its startup (KIP-631, KIP-858).
+//! Handles BrokerRegistration, which a broker sends to the active controller at startup (KIP-631, KIP-858).
+//!
+//! The request's incarnation id tells whether it comes from the process that is already registered, in which
+//! case it is a retry and keeps its broker epoch. For a new process, the controller takes these steps:
+//!
+//! 1. It refuses the request if another process still owns the broker id. Unlike Kafka, it also refuses a
+//!    *replaced* machine: one whose id has since been registered with entirely different log directories, so
+//!    that its own logs are out of date.
+//! 2. It checks the log directory ids and the supported features.
+//! 3. It removes the previous process from all ISRs and leaderships.
+//! 4. It records the registration as fenced. The offset of that record becomes the broker epoch.
 
 use ottla_codec::{
     messages::{BrokerRegistrationRequest, BrokerRegistrationResponse},
@@ -37,6 +47,8 @@ pub fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Res
         let why = "it does not say which versions of metadata.version it supports";
         return Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, why));
     }
+    // Only Ottla's brokers list this feature. A Kafka broker would not know that the topics which are
+    // mirrored from another cluster are read-only.
     if !named(BrokerRegistration::MIRRORS)
         && let Some(topic) = ottla_mirror_state::stored::any_read_only_topic(image)
     {
@@ -121,8 +133,8 @@ impl DecisionBuilder<'_, '_> {
         let has_old_dir = old.log_dirs.iter().any(|dir| request.log_dirs.contains(dir));
         let is_restart = is_own || has_old_dir || old.log_dirs.is_empty();
         let may_be_running = self.soft.has_session(old.id, old.epoch) || !(old.fenced || is_restart);
-        // If the broker is on the node of the only controller, no other machine can have this metadata, so
-        // the sender cannot have been replaced.
+        // If the broker shares a node with the only controller, this metadata is on the sender's own machine,
+        // so the sender cannot be an old machine that another one has replaced.
         let is_only_controller = is_own && self.image().controllers.keys().all(|id| *id == old.id);
         let is_replaced = !has_old_dir
             && !is_only_controller

@@ -1,9 +1,15 @@
-//! Compare-and-set writes of the [internal state](ottla_config::state) that Ottla stores in dynamic configs,
-//! and the request that carries them (ADR 0082).
+//! Compare-and-set writes of the [internal state](ottla_config::state) that Ottla's features keep in the
+//! cluster metadata (ADR 0082).
 //!
-//! The request is an IncrementalAlterConfigs for the cluster-wide broker defaults, in which each config has a
-//! private tagged field with the expected value. Kafka's controllers ignore the field, so they write without
-//! comparing.
+//! Features such as the balancer and the schema registry need a few replicated values. So that Kafka can
+//! still read the metadata log, these are stored as dynamic configs under hidden `ottla.state.*` keys, and
+//! not in new record types. A write names the value that its sender has read, so that a node with stale
+//! metadata cannot overwrite a newer value.
+//!
+//! This file has both sides. A node builds the request with [`state_request`], and the active controller
+//! checks it in [`decide`]. The request is an IncrementalAlterConfigs for the cluster-wide broker defaults,
+//! in which each config has a private tagged field with the expected value. Kafka's controllers ignore the
+//! field, so they write without comparing.
 
 use ottla_codec::{
     messages::{

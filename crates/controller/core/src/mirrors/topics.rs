@@ -1,7 +1,29 @@
-//! State changes of mirror topics: creation, start, pause and cutover.
+//! The controller's state machine for mirror topics, which are read-only copies of topics in a *source*
+//! cluster (docs/adr/0079).
 //!
-//! Whenever a topic becomes a mirror topic or stops being one, the same decision raises the leader epoch of
-//! all its partitions. No leader epoch therefore contains both mirrored and locally produced batches.
+//! A *cutover* ends the mirroring and makes the topic writable. A *failback* later mirrors in the opposite
+//! direction, and so turns an existing writable topic into a mirror topic. Each transition is requested by an
+//! operator, or by the broker that runs the mirror:
+//!
+//! | From | To | Function | Trigger |
+//! |---|---|---|---|
+//! | no topic | `Mirroring` | `create_mirror_topic` | The broker has found a new topic at the source. |
+//! | writable | `Starting` | `start_mirror_topics` | An operator starts a failback. Writes stop. |
+//! | `Starting` | `Mirroring` | `begin_mirroring` | No local transaction is open (the logs are *sealed*). |
+//! | `Starting` | `Stopped` | `stop_mirror_topics` | An operator stops before anything was mirrored. |
+//! | `Mirroring` | `Paused`, and back | `set_mirror_states` | An operator pauses or resumes. |
+//! | `Mirroring`, `Paused` | `Stopping` | `stop_mirror_topics` | An operator begins the cutover. |
+//! | `Stopping` | `Stopped` (writable) | `finish_cutover` | The source's open transactions are aborted. |
+//! | `Stopping` | `Mirroring` | `cancel_cutover` | A planned cutover has lost records. |
+//!
+//! In a *planned* cutover, the operator's tool first waits until the topic is *drained*, which means that all
+//! records of the source have arrived. It stores these end offsets, so that the broker can cancel the cutover
+//! if a leader turns out to have fewer records.
+//!
+//! Mirrored batches keep the source's leader epochs. The partition's own leader epoch is kept [`EPOCH_GAP`]
+//! above them, and is raised whenever mirroring begins or ends. No epoch therefore contains both mirrored and
+//! locally produced batches, and a failback can find where the two clusters' logs diverge by comparing
+//! epochs. The first epoch for local writes is stored as `own_epoch`, which also identifies the cutover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,16 +109,16 @@ impl DecisionBuilder<'_, '_> {
         epoch: LeaderEpoch,
     ) -> MirrorResult {
         let topic = &mirrored.topic;
-        // The leaders must have sealed their logs since the latest start of mirroring. A report from an
-        // earlier start does not count.
+        // The leaders must have reported that no local transaction is open after the topic last became
+        // read-only. A report from an earlier failback does not count.
         if spec.sealed_epoch < mirrored.start_epoch {
             return Err(refusal(format!("{} may still have an open transaction", topic.name)));
         }
         let configs = self.image().topic_config(&topic.name).clone();
         self.write_topic(&topic.name, stored::clear_partitions(&configs)?)?;
         self.write_topic(&topic.name, [CUTOVER.write(&configs, None)?])?;
-        // The timestamp is reset, because the last local transactions may have committed consumer offsets,
-        // which the source's offsets must replace.
+        // `since` is reset to now, because the last local transactions may have committed consumer offsets
+        // after the topic became read-only, and the source's consumer offsets must replace those too.
         let since = self.ctx.wall.0;
         let source_id = Some(spec.source_id.clone());
         let state = MirrorState::Mirroring;
@@ -163,8 +185,8 @@ impl DecisionBuilder<'_, '_> {
                 }
                 old => old,
             };
-            // The last local transaction markers get this epoch, so it must stay below the epochs that the
-            // source has written.
+            // The markers that end the last local transactions get this epoch. It is raised only by one,
+            // because it must stay below the epochs of the source's batches, which will follow in the log.
             let epoch = highest_epoch(&topic).saturating_add(1);
             let mirrored = TopicMirror {
                 since: self.ctx.wall.0,
@@ -291,7 +313,8 @@ impl DecisionBuilder<'_, '_> {
         })
     }
 
-    /// Stores an operator's [`Consent`] for each partition, which lets failed partitions resume mirroring.
+    /// Stores an operator's [`Consent`] for each partition. A partition whose mirroring has failed needs it
+    /// to resume by truncating its log, or by skipping records that are missing.
     pub(super) fn store_consents(
         &mut self,
         mirror: &str,

@@ -1,9 +1,25 @@
 //! Chooses the leader of a leaderless partition from the replicas' reports about their logs (docs/adr/0081).
 //!
-//! Each [member](crate::members) once had all committed records, and a crash can only lose the end of a log.
-//! If any member still has these records, then so does the member with the most complete log. The log of a
-//! non-member proves nothing, because it may hold the uncommitted records of a former leader. It wins only if
-//! it extends the log of that best member, which can save records that all members have lost.
+//! The controller calls this when no available replica is known to have all committed records. Each broker
+//! has sent a [`LogReport`] with the offsets and leader epochs of its log. The *most complete* log is the one
+//! with the highest last epoch, and among those the longest.
+//!
+//! The choice relies on the partition's *members*: the replicas that have received every committed record
+//! (the ISR, the eligible leader replicas, and the last known ones). A crash can only lose the end of a log,
+//! so if any member still has all committed records, then so does the member with the most complete log. The
+//! log of a non-member proves nothing, because it may hold the uncommitted records of a former leader. It
+//! wins only if it extends the log of that best member, which can save records that all members have lost.
+//!
+//! A report also says whether the broker has found records missing that it had fsynced ([`LogLoss`]):
+//!
+//! - `Start`: only the oldest segments are gone, so the end of the log can still be trusted.
+//! - `End`: the log lacks its end, as on a new disk.
+//! - `Closed`: the segment files contradict their checkpoint, so the broker leaves them untouched and reports
+//!   an empty log. If it is elected anyway, it *salvages* the files by filling their gaps with empty batches.
+//!
+//! [`Candidates::automatic_winner`] elects only a winner that the reports prove, and otherwise lets the
+//! partition wait. [`Candidates::unclean_winner`] is for an unclean election, in which an operator has
+//! accepted data loss, and takes the best log that is available.
 
 use std::cmp::Reverse;
 
@@ -81,9 +97,12 @@ impl<'a> Candidates<'a> {
     /// - each of two members has records that the other has lost.
     fn proven_winner(&self) -> Option<NodeId> {
         let members = self.reports().filter(|(node, _)| self.members.contains(node));
+        // Without a reporting member that still has the end of its log, the reports prove nothing. Only a
+        // member on a Kafka broker can then be elected, because it is not known to have lost anything.
         if !members.clone().any(|(_, log)| matches!(log.loss, None | Some(LogLoss::Start { .. }))) {
             return self.nodes(ReplicaStatus::CannotReport).find(|node| self.members.contains(node));
         }
+        // Start from the best member's log, and look for logs that contain it and have more records.
         let (member, base) = most_complete(members.clone())?;
         let has_lost_start = |log: &LogReport| matches!(log.loss, Some(LogLoss::Start { .. }));
         let continues = |log: &LogReport, other: &LogReport| {
@@ -99,6 +118,8 @@ impl<'a> Candidates<'a> {
             continues(log, base) || self.reports().any(is_between)
         });
         let (node, longest) = most_complete(longer.clone()).unwrap_or((member, base));
+        // A member blocks the election if its closed files reach further than the winner's log, or if it
+        // still has the oldest records, which the winner has lost.
         let has_more = |(_, log): Candidate<'_>| match (log.loss, longest.loss) {
             (Some(LogLoss::Closed { end, .. }), _) => end > longest.end,
             (None, Some(LogLoss::Start { .. })) => log.start < longest.start,

@@ -1,5 +1,9 @@
-//! CreateTopics (KIP-4, KIP-464, KIP-525): validates each topic, places its replicas, and returns its full
-//! configuration. The same request also restores a deleted topic with its old id ([`Undelete`]).
+//! Handles CreateTopics (KIP-4, KIP-464, KIP-525): validates each topic, places its replicas, and returns its
+//! full configuration.
+//!
+//! The same request also restores a deleted topic whose segments are still in object storage. An
+//! Ottla-specific tagged field ([`Undelete`]) then supplies the topic's old id, and an initial leader epoch
+//! above those that the topic had used.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, hash_map::Entry},
@@ -179,8 +183,8 @@ impl DecisionBuilder<'_, '_> {
         if id.is_zero() || id == TopicId::METADATA || self.image().topic_by_id(id).is_some() {
             return refuse(format!("The topic id {id} is in use."));
         }
-        // A stopped broker counts too, because Kafka loses a topic whose deletion and restoration it replays
-        // together.
+        // Kafka loses a topic if it replays the topic's deletion and restoration together. A stopped Kafka
+        // broker would do that at its next startup, so it counts too.
         if let Some(broker) = self.image().brokers.values().find(|broker| !broker.runs_ottla()) {
             return refuse(format!(
                 "Broker {} runs Kafka, which could lose the topic again. Move that broker to Ottla, or \

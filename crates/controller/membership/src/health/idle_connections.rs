@@ -1,8 +1,14 @@
-//! This controller's idle connections to the brokers' current processes.
+//! Keeps an idle TCP connection from this controller to each broker, as evidence of whether the broker's
+//! process has exited.
 //!
-//! A refused connection can mean either a killed process or a firewall. The way in which an idle connection
+//! The controller fences a killed broker without waiting for its session timeout (see `presence`), but a
+//! refused connection can mean either a killed process or a firewall. The way in which an idle connection
 //! ends tells them apart, because only the broker's own machine closes it in an orderly way (FIN). Standby
 //! controllers keep these connections too, because a broker can die together with the active controller.
+//!
+//! One task for each broker connects, stores the connection in [`PeerHealth`], and waits until it is lost or
+//! is [`REFRESH`] old. It then connects again. If that fails, a connection that the broker has closed stays
+//! stored for [`KEEP_CLOSED`], so that `presence` can inspect it, and any other connection is dropped.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -103,8 +109,9 @@ impl IdleConnections {
         self.health.update(process, |it| it.idle = Some(contact.clone()));
         let began = Instant::now();
         let _ = timeout(REFRESH, contact.lost()).await;
-        // After an orderly close, give the process time to exit, because it would otherwise reset the next
-        // connection, which proves nothing. After a reset, the delay only limits the connection rate.
+        // After an orderly close, wait until the process has closed its listener too. Otherwise the next
+        // connection could succeed, replace this evidence, and then be reset, which proves nothing. In the
+        // other cases, the delay only limits the connection rate.
         let since = if contact.was_closed_by_peer() { Instant::now() } else { began };
         sleep_until(since + ENDING).await;
     }

@@ -1,9 +1,16 @@
-//! Monitors the other brokers over one connection to each.
+//! Keeps one connection from this broker to each other broker (its *neighbors*), in order to notice at once
+//! when one of them is killed.
 //!
-//! The connections of a process are closed when it exits, so this broker notices immediately that another one
-//! was killed. Client requests for the new leaders are then delayed until the controller has handled the
-//! loss. Because such a request may arrive before this broker has noticed the loss, it first waits until the
-//! other broker has responded to a probe on this connection.
+//! The clients of a killed broker immediately ask the others for the new leaders, which the controller may
+//! not have elected yet. This broker delays such Metadata responses (see `responses`), and this module
+//! supplies the facts for that in [`PeerHealth`]. One task for each neighbor does the following:
+//!
+//! - It sends a small request (a *probe*) after connecting, and whenever a client's request needs to know
+//!   that the neighbor is still alive. That is necessary because the client may notice the loss before this
+//!   broker.
+//! - It marks the neighbor as *missing* if the connection is lost or a new one is refused, and reconnects.
+//! - It clears that mark when the neighbor responds, or when the task ends because the neighbor was fenced or
+//!   has restarted.
 //!
 //! Only the controller fences brokers, and it monitors them itself (see [`presence`](crate::presence)). A
 //! process that hangs or is isolated by a network partition closes no connection, so it is not fenced until
@@ -65,8 +72,10 @@ impl Drop for WatchedBroker {
     fn drop(&mut self) {
         let (id, epoch) = self.process;
         let is_fenced = self.health.image.load().broker(id).is_some_and(|it| it.epoch == epoch && it.fenced);
-        // Responses may keep listing a broker that refuses connections, because clients notice immediately
-        // that it is gone. They must not list a broker that hangs, because clients would wait for it.
+        // `mark_fenced` keeps the broker in Metadata responses for a few seconds, because librdkafka ignores
+        // a new leader for a second if the old one vanishes in the same response. That is harmless if the
+        // broker refuses connections, but not if it is still connected and hangs, because clients would wait
+        // for it.
         if is_fenced && !self.is_connected {
             self.health.mark_fenced(self.process);
         }

@@ -98,8 +98,8 @@ impl PeerHealth {
     }
 }
 
-/// True if this run of a broker has not yet been fenced or replaced, and [`is_sole_isr_member`] does not
-/// apply.
+/// True if the controller is still expected to act on the loss of this broker process: it has neither been
+/// fenced nor replaced, and there is a change that the controller could make (see [`is_sole_isr_member`]).
 fn undecided(image: &Image, (id, epoch): BrokerIncarnation) -> bool {
     image.broker(id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced)
         && !is_sole_isr_member(image, id)

@@ -1,9 +1,20 @@
 //! Sends raft's messages to other controllers.
 //!
-//! Each of the other members of the quorum has a queue, and a task that sends the queued messages over one
-//! connection, batching many into one request. If a queue is full or its connection fails, the messages are
-//! dropped, because raft resends important messages and stale ones are useless. If a leader's connection to a
-//! follower fails, the follower polls the leader for its messages instead (`poll.rs`).
+//! Ottla's controllers replicate the metadata with raft-rs instead of KRaft's pull-based protocol, and push
+//! its messages to each other in requests of the private API OttlaRaft. The *driver*, which is the thread
+//! that runs raft, must not block, so it only queues messages here. Members are addressed by their *raft id*,
+//! a number that is derived from the node id and the id of the metadata directory.
+//!
+//! Each of the other members has a queue, and a task that sends the queued messages over one connection,
+//! batching many into one request (`route.rs`). If a queue is full or its connection fails, the messages are
+//! dropped, because raft resends important messages and stale ones are useless. The other submodules handle
+//! special situations:
+//!
+//! - `backlog.rs`: during a long transfer, heartbeats and votes use a second connection. The path that a
+//!   message takes is called its *lane*.
+//! - `poll.rs`: if a leader's connection to a follower fails, the follower polls the leader for its messages.
+//! - `announce.rs`: a node that knows no leader sends its address to all controllers, so that a leader can
+//!   contact it.
 
 use std::{
     collections::HashMap,
@@ -202,7 +213,8 @@ fn explain_refusal(code: ErrorCode) -> String {
 }
 
 impl SenderState {
-    /// Queues a request without messages to a known member.
+    /// Queues a request without messages to a known member. Its response shows whether the member is
+    /// reachable, and which process runs at its address.
     fn probe(self: &Arc<Self>, to: u64) {
         if self.endpoints.lock().contains_key(&to) {
             self.routes.lock().entry(to).or_insert_with(|| Route::new(to)).probe(self);

@@ -1,4 +1,13 @@
-//! Decides on commands, and proposes their records to the quorum.
+//! Turns a command into raft entries, on the leader of the metadata quorum.
+//!
+//! 1. The state machine ("the machine", which is the controller in production) *decides* the command: it
+//!    returns records and responses as a draft, without applying the records.
+//! 2. The records are encoded as a Kafka record batch, which is proposed as one raft entry. If they exceed
+//!    the size limit of a batch, the command is refused, unless the machine declares it *divisible*, meaning
+//!    that it tolerates a commit of only its first batches.
+//! 3. The machine *accepts* the draft: it applies the records to its speculative state, so that the next
+//!    command sees them before they are committed. The responses and the audit log's lines are held back
+//!    until the commit.
 
 use bytes::Bytes;
 use ottla_state_machine::{Ctx, Decision, RequestToken, StateMachine};
@@ -61,8 +70,9 @@ impl<M: StateMachine> Core<M> {
                 tracing::warn!("Dropped a decision that could not be proposed: {error}");
                 return Err(SubmitError::Lost);
             }
-            // Other members get this record first when they decode the batch, so the speculative state needs
-            // it too.
+            // Decoding a batch yields a synthetic first record with the leader epoch and timestamp. The
+            // leader applies the original records without decoding them, so it adds that record here to
+            // arrive at the same state as the other members.
             records.insert(0, (self.codec.stamp)(epoch_of(self.raw.raft.term), wall));
             if index < last {
                 let records = records.drain(..=count).collect();

@@ -1,4 +1,17 @@
-//! Leadership: gaining, losing and transferring it.
+//! Starts and ends a controller's work as the leader of the metadata quorum.
+//!
+//! Winning raft's election does not yet make the controller active, because its state may lack records of
+//! earlier leaders. The new leader first *opens* its term by proposing Kafka's leader change record, and it
+//! *activates* the state machine (the controller logic, which then accepts commands) once all earlier records
+//! are applied.
+//!
+//! Leadership ends in one of these ways:
+//!
+//! - Raft elects another leader. Commands that wait for a commit then fail.
+//! - Most voters have been silent for too long, or most observers can reach only other controllers. The
+//!   leader then becomes a follower.
+//! - The node shuts down and calls `resign`. The leader waits until a majority knows that all entries are
+//!   committed, and then transfers its leadership.
 
 use ottla_state_machine::{Ctx, StateMachine};
 

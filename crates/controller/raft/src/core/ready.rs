@@ -1,4 +1,13 @@
 //! Processes the output of raft-rs: persists entries, sends messages, applies committed entries.
+//!
+//! A controller has two logs. Raft's own log, in a RocksDB store, receives each entry before it is committed,
+//! and is fsynced before the entry is acknowledged. The Kafka-format *metadata log* receives the record batch
+//! of an entry only once it is committed, and assigns its offsets. It can be fsynced lazily, because a lost
+//! tail is restored from raft's log.
+//!
+//! `Core::process` calls `handle_ready` whenever raft-rs has pending work (a `Ready`). Applying a committed
+//! entry updates the state machine ("the machine", which is the controller in production) and the voters,
+//! appends the batch to the metadata log, and publishes the new state.
 
 use ottla_records::StampedBatch;
 use ottla_state_machine::StateMachine;
@@ -84,6 +93,7 @@ impl<M: StateMachine> Core<M> {
             self.record_end_offset(entry, offset);
         }
         self.applied = last;
+        // The counter has changed if one of the records requires an immediate snapshot.
         if (self.codec.forced_snapshots)(self.machine.committed()) != forced_snapshots {
             self.request_snapshot();
         }
@@ -179,8 +189,9 @@ impl<M: StateMachine> Core<M> {
         Ok(())
     }
 
-    /// Emits messages for other members. While this member is rejoining, its acknowledgements are marked so
-    /// that the leader does not count them.
+    /// Emits messages for other members. While this member is rejoining, that is, catching up with a raft
+    /// state that is new or incomplete, its acknowledgements are marked so that the leader does not count
+    /// them.
     pub(super) fn transmit(&self, mut messages: Vec<Message>, out: &mut Sink<'_, M>) {
         if self.is_rejoining() {
             mark_uncounted(&mut messages);

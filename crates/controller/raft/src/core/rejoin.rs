@@ -1,10 +1,17 @@
 //! Lets a member whose raft state is new or incomplete rejoin the quorum safely (ADR 0025).
 //!
 //! Raft assumes that a voter never forgets its vote or the entries that it has acknowledged. A member that
-//! has lost them could vote twice in one term, or help elect a leader that lacks a committed entry. Such a
-//! member therefore follows a leader, but does not campaign, and its acknowledgements do not count toward
-//! commits. It asks the other voters for the ends of their logs ([`VoterReports`]). The most advanced of
-//! these positions is its *goal*, and it has rejoined once its own log has reached the goal.
+//! has lost them, for example with its disk, could vote twice in one term, or help elect a leader that lacks
+//! a committed entry. Rejoining begins when startup finds no usable raft state, which includes the first
+//! startup, or when a leader's heartbeat shows that acknowledged entries are missing. It has these steps:
+//!
+//! 1. The member follows a leader but does not campaign. It marks its acknowledgements as [`UNCOUNTED`], so
+//!    that the leader sends it entries without counting it toward commits.
+//! 2. It asks all other voters for a *report* with their term and the end of their log ([`VoterReports`]).
+//! 3. It adopts the highest reported term, and treats its vote in that term as already cast.
+//! 4. Once all voters have reported, the most advanced log end is its *goal*, which covers every entry that
+//!    it may have acknowledged. From then on it votes, but only for candidates whose log reaches the goal.
+//! 5. It has rejoined when its own log reaches the goal.
 //!
 //! The requests and the reports reuse the message types `MsgReadIndex` and `MsgReadIndexResp`, and are never
 //! passed to raft-rs.
@@ -218,13 +225,16 @@ impl<M: StateMachine> Core<M> {
             progress.next_idx = last + 1;
         }
         if response.reject {
-            // The member refuses a snapshot that is older than its metadata log.
+            // The member may have rejected the cached snapshot because it is older than the member's metadata
+            // log. Drop that snapshot, so that the next one is built from the current state.
             self.raw.mut_store().drop_snapshot();
             return Some(response);
         }
         if response.msg_type() == MessageType::MsgHeartbeatResponse {
             return Some(response);
         }
+        // raft-rs would raise the matched index for a successful append, so send the next entries here
+        // instead.
         progress.recent_active = true;
         if response.index >= progress.next_idx {
             progress.become_probe();

@@ -1,8 +1,17 @@
-//! Restores the vote of a node that returns with a different directory id or raft id (ADR 0025).
+//! Restores the vote of a controller that returns with a new disk (ADR 0025).
 //!
-//! This applies only to dynamic quorums, whose voters are in the log (KIP-853). The node first follows as a
-//! learner. One entry then removes the old member and records the new directory, and a second entry promotes
-//! the learner to a voter. Any leader can take the second step, because the log shows that it is pending.
+//! In a dynamic quorum (KIP-853), a voter is identified by its node id and directory id, from which its *raft
+//! id*, the member's number in raft-rs, is derived. A node with a new disk is therefore a new member, while
+//! the old member remains a voter that will never respond. The leader repairs this without an operator:
+//!
+//! 1. The node follows as a *learner*, a member without a vote, until it has caught up.
+//! 2. Once the old member has been silent for long enough, one entry removes it from raft and writes the new
+//!    directory id into the voters record.
+//! 3. A second entry promotes the learner to a voter. Any leader can take this step, because the voters
+//!    record then names a member that is only a learner.
+//!
+//! A voter that dates from a static quorum may return with the same raft id, which is derived from its node
+//! id alone. In that case, only the voters record changes.
 
 use ottla_state_machine::{Ctx, StateMachine};
 use ottla_types::show_id;
@@ -25,6 +34,7 @@ impl<M: StateMachine> Core<M> {
             if old == self.raft_id {
                 continue;
             }
+            // The voters record names a learner, so only its promotion remains.
             if self.conf().learners.contains(&old) && self.has_caught_up(old) {
                 let _ = self.propose_member(ConfChangeType::AddNode, old, None);
                 return true;
@@ -53,8 +63,8 @@ impl<M: StateMachine> Core<M> {
         learners.chain([&old]).find_map(|new| {
             let peer = self.voter_changes.peer(*new)?;
             let differs = *new != old || peer.directory_id != voter.directory_id;
-            // A replaced directory is accepted only at the voter's current address, where it means that the
-            // operator has put the old disk back.
+            // A directory that was replaced earlier is accepted only at the voter's current address, where it
+            // means that the operator has put the old disk back.
             let is_outdated =
                 self.quorum.replaced.contains(&peer.directory_id) && peer.endpoints != voter.endpoints;
             (differs && !is_outdated && !peer.endpoints.is_empty() && self.has_caught_up(*new)).then(|| {

@@ -1,4 +1,14 @@
-//! Writes snapshots, and then trims the metadata log and compacts raft's log.
+//! Writes snapshots of the committed metadata, and limits the size of a controller's two logs.
+//!
+//! `Core::process` calls `maintain_logs` after each batch of events. It has three independent tasks:
+//!
+//! - The Kafka-format metadata log is handled as in Kafka: a checkpoint file is written after enough bytes or
+//!   time, or on request, and retention then deletes old checkpoints and the segments that are no longer
+//!   needed.
+//! - Raft's own log, whose committed entries are also in the metadata log, is *compacted*, which here means
+//!   that its oldest entries are deleted.
+//! - A follower that needs deleted entries gets a snapshot instead. That snapshot is built on demand and
+//!   *offered*, that is, kept in memory for raft-rs to send, until it has become too old.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_records::batches;

@@ -1,7 +1,22 @@
-//! Timers: raft's ticks, early elections, and the next deadline.
+//! The timers of a member of the metadata quorum: drives the clock of raft-rs, and decides when to start an
+//! election (to *campaign*).
 //!
-//! An *early campaign* is an election that a voter starts without waiting for the election timeout, because
-//! it has learned that the leader is gone, for example from a closed connection.
+//! Raft-rs has no clock, but counts *ticks*, which this module derives from the time that the driver passes
+//! to `Core::process`. One such call is a *round*. A single voter without learners needs no ticks. A voter
+//! campaigns in three cases:
+//!
+//! - Its leader has been silent for about `controller.quorum.fetch.timeout.ms`.
+//! - It has known no leader for the election timeout, which is shorter.
+//! - It has learned that the leader is gone, for example from a closed connection. It then makes a few *early
+//!   campaigns* without waiting for a timeout.
+//!
+//! If the thread is stalled, for example by a slow disk or a paused process, the silence of the other members
+//! proves nothing. Missed ticks are therefore mostly skipped. To detect a stall, each round records when the
+//! next one is due (the *alarm*). If that round is late, the state machine (the controller) is told for how
+//! long it could not receive requests.
+//!
+//! A *rejoining* member, whose raft state is new or incomplete, never campaigns. It uses its ticks to ask the
+//! other voters how far it has to catch up.
 
 use ottla_state_machine::{Ctx, StateMachine};
 use ottla_types::{Millis, NodeId};
@@ -107,7 +122,7 @@ impl<M: StateMachine> Core<M> {
             self.timers.next_tick = self.timers.next_tick.plus(tick_ms);
             self.timers.awake = self.timers.awake.plus(tick_ms);
             if self.is_rejoining() {
-                // A tick of raft-rs could start an election.
+                // Only count the tick, because passing it to raft-rs could start an election.
                 self.raw.raft.election_elapsed += 1;
                 self.ask_for_reports(ctx.now);
             } else if !self.is_resigning || self.leads() {

@@ -1,5 +1,13 @@
-//! Upgrade of `kraft.version` from 0 to 1 (KIP-853). Static voters from the configuration become voters in
-//! the log, identified by directory too. Their raft ids stay the same.
+//! Upgrades `kraft.version` from 0 to 1 (KIP-853), and maps voters to their raft ids.
+//!
+//! The upgrade turns the static voters from `controller.quorum.voters` into voters that are recorded in the
+//! metadata log and identified by their directory ids too. The leader takes these ids from what each
+//! controller has reported about itself, so it must have heard from all voters.
+//!
+//! A *raft id* is a member's number in raft-rs. It is normally derived from the node id and the directory id,
+//! but a static voter has a *plain* raft id, derived from the node id alone, and keeps it after the upgrade.
+//! To find the raft id of a node with a given directory, `raft_id_of` therefore has to check whether that
+//! directory is the one that owns the plain id.
 
 use ottla_state_machine::{Ctx, StateMachine};
 use ottla_types::{ApiError, ErrorCode, NodeId};

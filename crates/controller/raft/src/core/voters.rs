@@ -1,7 +1,21 @@
-//! Changes of the voters (KIP-853), one at a time.
+//! Changes of the metadata quorum's voters (KIP-853), which the leader makes one at a time.
 //!
-//! A new voter first follows as a learner, and is promoted once it has caught up. A removed voter continues
-//! as a learner. Kafka's tools show learners as observers.
+//! The membership is kept twice: in Kafka's voters record (`self.quorum`), and in the configuration of
+//! raft-rs (`self.conf()`), which also has *learners*, members that replicate the log without a vote. Kafka's
+//! tools show learners as observers. Raft-rs identifies members by a *raft id*, which is derived from the
+//! node id and the directory id. A static or formerly static voter has a *plain* raft id, derived from the
+//! node id alone.
+//!
+//! A requested change has up to two stages ([`Stage`]):
+//!
+//! 1. `Learning`, only when a voter is added: the node follows as a learner until it has caught up.
+//! 2. `Proposed`: the entry with the new voters record is in raft's log, and the request completes when that
+//!    entry is applied. A removed voter continues as a learner.
+//!
+//! Every request between controllers contains the sender's ids and endpoints (`record_peer`). Based on these,
+//! the leader of a dynamic quorum also makes changes of its own: it adds unknown controllers as learners,
+//! records changed endpoints, replaces a voter that has a new disk, and removes learners that have gone
+//! silent.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -208,8 +222,8 @@ impl<M: StateMachine> Core<M> {
         self.check_dynamic_quorum("removing")?;
         let is_voter = self.quorum.voter(id).is_some_and(|voter| voter.directory_id == directory);
         let raft_id = self.raft_id_of(id, directory);
-        // The last condition is needed because, during a replacement, the log lists a voter that cannot vote
-        // yet.
+        // While a voter with a new disk is being replaced, the voters record lists a member that cannot vote
+        // yet. The last condition therefore checks raft's own list for the last real voter.
         if !is_voter || self.quorum.voters.len() < 2 || self.conf().voters == [raft_id] {
             let keys: Vec<_> =
                 self.quorum.voters.iter().map(|voter| replica_key(voter.id, voter.directory_id)).collect();

@@ -1,4 +1,16 @@
-//! Creates raft's state on a disk where raft has never run, or where its state is unusable.
+//! Creates raft's state (its log, term, vote and members) at startup, on a disk where raft has never run or
+//! where that state is unusable. By then, recovery has replayed the Kafka-format metadata log, which is
+//! stored separately.
+//!
+//! - A single voter starts a new raft log that continues the metadata log.
+//! - Any other member may have forgotten votes and acknowledged entries, so it starts out *rejoining*: it
+//!   does not count as a voter until it has caught up with the others. The store marks this with `lost_term`,
+//!   which is 0 on an unused disk and otherwise the last term of the lost state. The member reports that term
+//!   to the other voters, so that voters with empty disks cannot start a new cluster next to the existing
+//!   one.
+//!
+//! Raft identifies members by a *raft id*, which is derived from the node id and the directory id. Static
+//! voters have a *plain* raft id, derived from the node id alone.
 
 use uuid::Uuid;
 

@@ -1,4 +1,9 @@
-//! Rebuilds the committed state from a snapshot and the metadata log.
+//! Rebuilds a controller's committed state at startup, from a snapshot and the Kafka-format metadata log.
+//!
+//! Replay stops at the first batch that is corrupt or missing. Recent batches have a second copy in raft's
+//! own log, which is stored separately. If that log reaches back to the point where replay stopped, the
+//! metadata log is truncated there, and raft later applies the entries again. Otherwise the corruption is
+//! returned to `recover`, which fails or lets the member fetch the state from the leader.
 
 use ottla_records::Batch;
 use ottla_state_machine::StateMachine;
@@ -59,7 +64,8 @@ impl<S> ReplayedState<S> {
         raft_start: Option<Offset>,
     ) -> Result<Option<RaftError>, RaftError> {
         if log.end() < self.end {
-            // The node may have stopped after it installed a leader's snapshot, but before this reset.
+            // The node may have stopped after it installed a leader's snapshot, but before it reset the log
+            // to the snapshot's end. Complete that step now.
             log.reset(self.end)?;
         }
         let corruption = if log.start() > self.end {

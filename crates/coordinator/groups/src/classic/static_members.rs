@@ -1,6 +1,9 @@
 //! Static members (KIP-345) that rejoin without a member id, typically after a restart. Such a member gets a
 //! new member id and replaces the member with the same instance id, without a rebalance if the group is
 //! stable and keeps its protocol.
+//!
+//! The replacement takes effect in memory before the group's record with the new member id is appended. If
+//! the log refuses that record, the coordinator calls `on_record_refused`, which puts the old member back.
 
 use std::sync::Arc;
 

@@ -1,8 +1,16 @@
-//! Members of a consumer group that use the classic protocol.
+//! Members of a consumer group (KIP-848) that still use the classic protocol, as during an online migration.
 //!
 //! The coordinator computes the assignment, so such a member is always told that it is a follower, and its
-//! generation is its member epoch. Each JoinGroup performs one step of its reconciliation. When the member
-//! can take the next step, its heartbeat returns `REBALANCE_IN_PROGRESS` to make it rejoin.
+//! generation is its member epoch. The classic requests are mapped onto the member's reconciliation, which
+//! moves it toward its target assignment:
+//!
+//! 1. Heartbeat returns `REBALANCE_IN_PROGRESS` when the member can take its next step, which makes it
+//!    rejoin.
+//! 2. JoinGroup reports the partitions that the member still owns, and performs that step.
+//! 3. SyncGroup returns the partitions that the member may now use.
+//!
+//! Between steps, a member is `Unrevoked` if it has yet to give up partitions, `Unreleased` if it waits for
+//! other members to give up theirs, and otherwise `Stable`.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -29,8 +37,8 @@ impl JoinGroup {
 impl ConsumerGroup {
     /// Returns the first of `protocols` that all classic members support.
     pub(crate) fn shared_protocol(&self, protocols: &[Protocol]) -> Option<Arc<str>> {
-        // A protocol's count advances only if all earlier members support it too, so a member that lists it
-        // twice counts once.
+        // For each protocol, count the members that support it. A count advances only while it equals the
+        // number of members visited so far, so a member that lists a protocol twice counts once.
         let mut counts: HashMap<&str, usize> = protocols.iter().map(|it| (&*it.name, 0)).collect();
         let mut members = 0;
         for classic in self.member_metadata.values().filter_map(|profile| profile.details.classic.as_ref()) {
@@ -119,6 +127,9 @@ impl ConsumerGroup {
                 return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
             }
         }
+        // The target assignment has changed since the member's JoinGroup, so it must rejoin. A member with
+        // partitions to revoke gets its assignment anyway, because it cannot advance before it has revoked
+        // them.
         if current.epoch < self.target_epoch() && current.state != MemberState::Unrevoked {
             self.start_rebalance_timer(context, &id);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
@@ -143,9 +154,9 @@ impl ConsumerGroup {
             return error;
         }
         self.restart_session(context, id);
-        // While the removal of inconsistent members (an expulsion) is pending, the group must not change.
-        // Report success, because classic clients do not expect `COORDINATOR_LOAD_IN_PROGRESS` in a heartbeat
-        // response.
+        // If the group was loaded from a corrupt log with contradictory assignments, it must not change until
+        // the affected members have been removed (the *expulsion*). Report success in the meantime, because
+        // classic clients do not expect `COORDINATOR_LOAD_IN_PROGRESS` in a heartbeat response.
         if self.check_no_expulsion(context).is_err() {
             return ErrorCode::NONE;
         }

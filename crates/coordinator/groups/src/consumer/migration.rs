@@ -1,4 +1,10 @@
-//! Converts the members of a group between the classic protocol and the consumer protocol.
+//! Converts the members of a group between the classic protocol and the consumer protocol, for the online
+//! migration of KIP-848. `group/migration.rs` decides when to convert, and writes the records.
+//!
+//! A classic group stores each member's subscription and assignment as opaque bytes, in the consumers'
+//! embedded protocol. An upgrade decodes these bytes, makes each assignment both the target and the current
+//! assignment of the member, and turns the generation into the epoch. A downgrade encodes the partitions that
+//! each member owns into the same format.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -23,8 +29,12 @@ use crate::{
 };
 
 impl ConsumerGroup {
-    /// True if the group may be downgraded to a classic group once the members `leaving` have left and
-    /// `added` classic members have joined.
+    /// True if the group may be downgraded to a classic group once the members `leaving` (sorted) have left
+    /// and `added` classic members have joined. `added` is 1 if a static classic member replaces the leaving
+    /// one, which causes a downgrade only if the leaving one used the consumer protocol.
+    ///
+    /// The policy must allow it, the log must not have refused the previous attempt (`skips_downgrade`), the
+    /// group must fit `group.max.size`, and all remaining members must be classic.
     pub(crate) fn may_downgrade_without(
         &self,
         context: &DecisionContext<'_, '_>,

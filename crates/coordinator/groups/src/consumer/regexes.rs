@@ -1,5 +1,13 @@
-//! Subscriptions by regular expression. Matching against all topics can be slow, so the expressions are
-//! resolved in the background as [`Work`], with at most one job per group at a time.
+//! Resolves the regular expressions that members of a consumer group subscribe to into topic names.
+//!
+//! Matching against all topics can be slow, so it runs in the background, with at most one job per group at a
+//! time. One such run is a *refresh*:
+//!
+//! 1. A heartbeat calls `resolve_regexes`, which hands a job ([`Work`]) to another thread. The job covers the
+//!    new expressions, or all of them if topics or ACLs have changed or the refresh interval has passed.
+//! 2. The result comes back as a command, and `resolved` writes a record for each expression whose topics
+//!    have changed.
+//! 3. If that can affect the assignment, the group epoch is bumped, which leads to a new target assignment.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -122,6 +130,8 @@ impl ConsumerGroup {
                 self.type_state.refresh.force_refresh();
                 break;
             }
+            // Only a new expression that matches nothing needs no new epoch, and only if none of its members
+            // has a target assignment or may get one from a computation in progress.
             needs_epoch |= old.is_some()
                 || !new.topics.is_empty()
                 || self.is_assigning()

@@ -1,5 +1,16 @@
-//! Online migration: upgrades a classic group to a consumer group, or downgrades it, as members of the two
-//! protocols join and leave.
+//! Online migration (KIP-848): upgrades a classic group to a consumer group, or downgrades it, as members of
+//! the two protocols join and leave.
+//!
+//! - A classic group is upgraded when a member joins with ConsumerGroupHeartbeat. Its classic members stay,
+//!   so the consumer group also handles JoinGroup and LeaveGroup.
+//! - A consumer group is downgraded when only classic members remain, either because the last member of the
+//!   consumer protocol was removed, or because a static classic member replaced it.
+//!   `group.consumer.migration.policy` must allow this, and the classic members must share a protocol.
+//!
+//! The type changes in memory before the records are appended, and the change is undone if the log refuses
+//! them. That can happen to a downgrade because a classic group is stored in a single record, which may be
+//! too large. The next removal of a member then skips the downgrade (`skips_downgrade`), so that it can
+//! succeed.
 
 use std::sync::Arc;
 
@@ -70,7 +81,9 @@ impl Group {
         }
     }
 
-    /// Handles a static classic member that replaces the last member of the consumer protocol.
+    /// Downgrades the group for a static classic member that replaces the last member of the consumer
+    /// protocol, and lets it join. `is_settled` is true if all members own their target assignment and the
+    /// subscribed topics stay the same, in which case no rebalance is needed.
     fn downgrade_for_static_member(
         &mut self,
         context: &mut DecisionContext<'_, '_>,

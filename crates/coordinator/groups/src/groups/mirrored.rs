@@ -1,7 +1,16 @@
 //! Committed offsets that a mirror replicates from its source cluster (ADR 0079).
 //!
-//! A mirrored offset would expire like any other if the source group stopped committing, so it is *renewed*:
-//! written again with a new commit timestamp.
+//! A *mirror* replicates topics from another cluster. So that consumers can later move to this cluster and
+//! continue where they were, it also sends two commands to the group coordinator:
+//!
+//! - [`CommitMirroredOffsets`] stores the offsets that a group has committed in the source cluster, and flags
+//!   them as `is_mirrored`. It refuses a partition that the group already consumes in this cluster, so that
+//!   it never overwrites the progress of local consumers.
+//! - [`CapMirroredOffsets`] lowers offsets that lie beyond the end of a mirrored partition, because the group
+//!   would otherwise skip the first records that are produced here after mirroring ends.
+//!
+//! A mirrored offset would expire like any other if the source group stopped committing, so both commands
+//! *renew* it from time to time: they write it again with a new commit timestamp.
 
 use ottla_state_machine::{Ctx, Decision, RequestToken};
 use ottla_types::{ErrorCode, TopicPartition};
@@ -76,8 +85,8 @@ impl Groups {
             if end < old.offset {
                 value = CommittedOffset { offset: end, leader_epoch: -1, ..value };
             }
-            // Do not renew an offset that an open transaction is about to replace, because the renewal would
-            // come later in the log and override the transaction's offset.
+            // Do not renew an offset for which an open transaction has a new value. The renewal would come
+            // later in the log, and would therefore win even after the transaction commits.
             if needs_renewal(&context, old) && offsets.is_some_and(|it| !it.is_unstable(topic, partition)) {
                 value.commit_timestamp_ms = context.wall_ms();
             }

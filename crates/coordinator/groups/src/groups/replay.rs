@@ -1,4 +1,18 @@
-//! Loads groups and offsets from the log. Also keeps the offsets of open transactions.
+//! Applies records of `__consumer_offsets` to the groups in memory.
+//!
+//! When this broker becomes the leader of a partition, it rebuilds the groups by passing every record to
+//! [`Groups::replay`]. Later, the same functions apply each offset record and transaction marker that the
+//! coordinator has appended itself.
+//!
+//! An offset that is committed in a transaction waits in [`OpenTransactions`] until the transaction's marker,
+//! and its partition is *unstable* meanwhile (KIP-447). If a partition has several commits, the one whose
+//! record is last in the log wins, regardless of where the marker is. For example, if a transaction writes
+//! offset 10, a plain commit then writes 20, and the transaction commits, the result is 20.
+//!
+//! A group that changes its type, for example from classic to consumer, writes tombstones for all keys of the
+//! old type. If loading finds records of the new type without these tombstones, it collects them in
+//! `missing_tombstones`, and the coordinator writes them once it leads. Otherwise compaction would keep the
+//! old records, which could bring back old members.
 
 use std::{collections::HashMap, mem, sync::Arc};
 
@@ -97,8 +111,9 @@ impl Groups {
     /// Applies a record about members. Compaction and older brokers can leave the log without some records,
     /// so loading must succeed for any order of records (KAFKA-21117):
     ///
-    /// - A value replaces members of another type. Offsets never decide the type (KAFKA-19862).
-    /// - A tombstone of another type changes nothing.
+    /// - A record with a value sets the group's type, and discards any members of another type. Offset
+    ///   records never set the type (KAFKA-19862).
+    /// - A tombstone of another type does not change the members.
     fn replay_members(&mut self, record: Record) {
         let Some((id, group_type)) = record.about_members().map(|(id, it)| (id.clone(), it)) else { return };
         let group = self.groups.entry(id.clone()).or_insert_with(|| Group::new(id.clone()));

@@ -1,8 +1,23 @@
-//! Rolls back decisions whose records the log refuses, and writes tombstones that are missing from the log.
+//! Rolls back a change to a group if the log refuses its records.
 //!
-//! A decision changes the members of a group before its records are appended (ADR 0030). The [`UndoJournal`]
-//! remembers how to reverse each change, so that the group in memory can be brought back in line with the log
-//! if an append fails.
+//! The group coordinator turns each command into a *decision*, which consists of records and responses. It
+//! changes the members in memory while it decides, before the records are appended (ADR 0030). The append can
+//! fail, for example because the batch is too large, and the group in memory would then differ from the log.
+//! The [`UndoJournal`] therefore remembers how to reverse each change of the latest decision, and
+//! [`Groups::undo`] takes these steps after a failed append:
+//!
+//! 1. It turns all responses into errors.
+//! 2. For a share group, it cancels the requests to share coordinators that the decision was about to send.
+//! 3. It reverses the changes, newest first, and restarts the timers that the restored members need. A large
+//!    decision is split into several batches, so the changes in batches that were appended stay.
+//! 4. If a member's assignment was too large for the log, the group stops handing out partitions for a while.
+//! 5. It notifies classic groups, which reverse their changes themselves.
+//!
+//! The journal also reverses the partial changes of a request that fails with an error.
+//!
+//! This file also writes *missing tombstones*. A group that changes its type must delete all keys of its old
+//! type, and if loading finds that the log lacks these tombstones, a timer calls
+//! [`Groups::write_missing_tombstones`].
 
 use std::{collections::HashMap, mem, sync::Arc};
 
@@ -44,8 +59,8 @@ impl UndoJournal {
     ) {
         let Some(group) = groups.get_mut(&self.group) else { return };
         let undone = self.undo.split_off(self.undo.partition_point(|(index, _)| *index < first));
-        // A failed request has changed at most a member's metadata. Undoing only that must not restart the
-        // group's timers and background work.
+        // A request that fails with an error has changed at most a member's metadata. Such an undo skips
+        // `resume` below, which would discard a running assignment computation and the group's caches.
         let is_metadata_only = undone.iter().all(|(_, undo)| {
             matches!(
                 undo,
@@ -56,6 +71,7 @@ impl UndoJournal {
                 )
             )
         });
+        // The members whose current assignment is restored, and whose timers may have been canceled.
         let mut ids = Vec::new();
         let mut is_restored = false;
         for (_, undo) in undone.into_iter().rev() {
@@ -85,7 +101,9 @@ impl UndoJournal {
         match &mut group.members {
             members if is_restored => {
                 members.start_timers(context);
-                // The downgrade also canceled the timer that removes inconsistent members.
+                // A consumer group is restored after a failed downgrade to a classic group. The downgrade
+                // canceled the timer that removes members with contradictory records, so set it again if
+                // needed.
                 if let GroupMembership::Consumer(restored) = members {
                     restored.expel_inconsistent(context);
                 }
@@ -157,7 +175,8 @@ impl Groups {
                 _ => {}
             }
         }
-        // Tell each classic group whose record was refused, unless its change of type was just undone.
+        // A classic group has no undo steps for its members, so it reverses the refused change itself. Skip
+        // this after a change of type, because the journal has just restored the whole group.
         if !changed_type {
             for record in &decision.records {
                 if let Record::Group { group, .. } = record

@@ -1,4 +1,16 @@
-//! Dispatches commands to share groups.
+//! Dispatches commands to share groups (KIP-932).
+//!
+//! The delivery state of a share group's partitions is not stored with the group, but by the share
+//! coordinators. The group initializes, resets or deletes that state with a *job*: a set of requests that the
+//! broker sends in the background, and whose result returns as `ShareCommand::StateChanged`. A group runs one
+//! job at a time, so two kinds of requests get their response later:
+//!
+//! - AlterShareGroupOffsets, DeleteShareGroupOffsets and DeleteGroups are queued in the group until their job
+//!   has run.
+//! - The heartbeat of a joining member is delayed briefly while its partitions are being initialized.
+//!
+//! Any event that may unblock these requests goes through `Group::on_share`, which starts the next job and
+//! sends the responses that are due.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -110,7 +122,7 @@ impl Groups {
         self.change(ctx, &group_id, create).0
     }
 
-    /// Queues a request that needs the share coordinators in its group.
+    /// Queues an admin request in its share group, where it waits until earlier jobs have finished.
     fn enqueue_admin_request(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -200,8 +200,9 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         self.put(context, ModernRecord::Member(new.clone(), Some(member_metadata)));
         self.put(context, ModernRecord::Target(new.clone(), Some(target)));
         self.put(context, ModernRecord::Current(new.clone(), Some(Arc::new(current))));
-        // The predecessor's target could not be checked when the group was loaded, because a static member
-        // that has left temporarily has no epoch.
+        // Check whether the log has lost the record of the target that the new member inherits. The
+        // consistency check after loading misses this for a static member that has left temporarily, because
+        // its epoch is -2 and it therefore never counts as reconciled.
         self.replace_lost_target(context, new);
         // A running assignment computation still uses the old member id.
         self.is_job_stale = true;

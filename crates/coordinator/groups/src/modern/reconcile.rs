@@ -1,8 +1,19 @@
 //! Reconciliation: moves a member's current assignment toward its target assignment (KIP-848).
 //!
-//! A partition must not have two owners. A member therefore first revokes the partitions that are not in its
-//! target, and keeps its epoch until it confirms that. It then advances to the target epoch, and receives
-//! each new partition once the previous owner has revoked it.
+//! Consumer, Streams and share groups call [`ModernGroup::reconcile`] on each heartbeat. A partition must not
+//! have two owners, so a member passes through these states, skipping those in which it has nothing to wait
+//! for:
+//!
+//! 1. `Unrevoked`: the member must revoke the partitions that are not in its target. It keeps its epoch until
+//!    a heartbeat no longer reports them as owned.
+//! 2. `Unreleased`: the member has advanced to the target epoch, but other members still own some of its new
+//!    partitions. It receives each one after the previous owner has revoked it.
+//! 3. `Stable`: the member owns its whole target.
+//!
+//! In a Streams group, "partition" means one copy of a task in one *role*: active, standby or warm-up. A
+//! member that gets the same task in another role must hold one of the two copies at all times, so that it
+//! keeps the task's local state. Only consumer partitions and active tasks are *exclusive*, that is, limited
+//! to one owner. Standby and warm-up tasks and the partitions of share groups are not.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,7 +62,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             owned,
         };
 
-        // A group is paused after the log has refused an assignment as too large. Members that are joining or
+        // After the log has refused a member's assignment as too large, the group hands out no partitions for
+        // a while, so that the expensive write is not retried on every heartbeat. Members that are joining or
         // revoking partitions still advance.
         let is_paused = self.paused_until.is_some_and(|until| context.ctx.now < until)
             && current.epoch > JOIN_EPOCH
@@ -80,7 +92,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// True if a member, or the static member that it replaces, has or gets more than
-    /// [`MAX_INLINE_ASSIGNMENT_SIZE`] partitions.
+    /// [`MAX_INLINE_ASSIGNMENT_SIZE`] partitions, so that reconciling it may take more than a few
+    /// milliseconds.
     pub(crate) fn is_large_member(&self, id: &Arc<str>, instance_id: Option<&Arc<str>>) -> bool {
         let id = self.static_member(instance_id).unwrap_or(id);
         self.targets.get(id).is_some_and(|target| target.len() > MAX_INLINE_ASSIGNMENT_SIZE)
@@ -150,8 +163,8 @@ impl<K: GroupTypeRules> ReconcileStep<'_, K> {
         let target: Vec<&K::Assignable> = target.filter(|item| self.is_subscribed(item)).collect();
         let in_target = |item: &K::Assignable| target.binary_search_by(|it| (*it).cmp(item)).is_ok();
         let mut assigned = self.current.assigned.clone();
-        // Keep a standby task that is about to get another role until it does, so that its local state is not
-        // lost.
+        // If a standby task is to become active on this member, do not revoke the standby copy. It is
+        // replaced once the active copy is free, so that the task's local state is not lost.
         let is_changing_role = |item: &K::Assignable| {
             !K::is_exclusive(item) && K::other_roles(item).any(|copy| in_target(&copy))
         };

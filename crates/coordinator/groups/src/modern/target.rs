@@ -1,5 +1,16 @@
-//! Bumps the group epoch, and computes the target assignment for it, either immediately or as a background
-//! job.
+//! Computes the target assignment of a consumer, Streams or share group (KIP-848).
+//!
+//! 1. A change of members, subscriptions or topics bumps the group epoch. The target assignment is outdated
+//!    for as long as its own epoch is lower.
+//! 2. Heartbeats call [`ModernGroup::assign`], which runs the assignor on a snapshot of the members, unless
+//!    the previous assignment is too recent or a computation is already running.
+//! 3. [`ModernGroup::apply_computed_assignment`] writes the targets that have changed, followed by the target
+//!    epoch.
+//!
+//! All groups of one `__consumer_offsets` partition (a *shard*) share one lock. A small assignment is
+//! computed immediately, but a large one would block the other groups, so it runs as a background job whose
+//! result returns as a command. The result is discarded if the job has become *stale* meanwhile, for example
+//! because a static member got a new id, the last member left, or a change was rolled back.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,8 +1,16 @@
-//! Session and rebalance timeouts, and the removal of inconsistent members.
+//! The timers that remove members from consumer, Streams and share groups. When one fires, the group calls
+//! [`ModernGroup::overdue`] to learn which members it must remove.
 //!
-//! If the log has lost records, a loaded group can contradict itself, for example by giving one partition to
-//! two members. The inconsistent members are then removed (*expelled*) right after loading, and the group
-//! refuses requests until that is done.
+//! - `Session`: the member has sent no heartbeat in time.
+//! - `Rebalance`: the member has not revoked its partitions in time or, if it uses the classic protocol, has
+//!   not joined or synced in time.
+//! - `Expulsion`: the member's records contradict those of the rest of the group.
+//!
+//! An *expulsion* is only needed if the log has lost records, so that a loaded group, for example, gives one
+//! partition to two members. The check runs right after loading, and sets the timer to fire immediately.
+//! Inconsistent members are recognized by comparing their assignments with the target assignment, so a new
+//! group epoch or target would hide them while they keep consuming. As long as the timer is set, the group
+//! therefore refuses heartbeats and postpones other removals.
 
 use std::sync::Arc;
 
@@ -58,8 +66,9 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         self.resume(context, &ids);
     }
 
-    /// Starts the missing timers of these members. Background work may be based on another state of the
-    /// group, so its results are discarded and it starts again.
+    /// Starts the missing timers of these members, after the group was loaded, converted or rolled back. Also
+    /// discards cached results and a running assignment computation, which may be based on a state that the
+    /// group no longer has.
     pub(crate) fn resume(&mut self, context: &mut DecisionContext<'_, '_>, ids: &[Arc<str>]) {
         self.is_job_stale = true;
         self.topics_version = None;
@@ -83,8 +92,9 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             || self.targets.contains_key(id)
     }
 
-    /// Stops handing out partitions for a while, because a record was too large for the log. Every retry
-    /// would be just as expensive for the shard.
+    /// Stops handing out partitions for a while, because a member's assignment was too large for the log.
+    /// Otherwise every heartbeat would build the same large record again, and block the other groups of this
+    /// `__consumer_offsets` partition meanwhile.
     pub(crate) fn pause(&mut self, context: &DecisionContext<'_, '_>) {
         self.paused_until = Some(context.after(PAUSE_MS));
     }
@@ -132,8 +142,14 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         current.assigned.keys().any(is_contested) || self.contradicts_target(id)
     }
 
-    /// True if the log lacks a target assignment that this member or another one has already been reconciled
-    /// with.
+    /// True if the member's current assignment cannot have come from the stored target assignment, which
+    /// means that the log has lost a newer target. That is the case if:
+    ///
+    /// - the member's epoch is higher than the target's;
+    /// - the member should own only its target, but owns other partitions; or
+    /// - a fully reconciled member owns a partition of this member's target.
+    ///
+    /// The last two checks are skipped if a new target assignment is due anyway.
     fn contradicts_target(&self, id: &str) -> bool {
         let current = self.current(id);
         if current.epoch > self.target_epoch() {

@@ -1,8 +1,18 @@
-//! Handles ShareGroupHeartbeat.
+//! Handles ShareGroupHeartbeat (KIP-932).
 //!
-//! A partition can only be assigned once its share coordinator has initialized its state. The response to a
-//! join is therefore delayed briefly while that happens, so that the member gets its partitions without
-//! waiting for its next heartbeat.
+//! A heartbeat updates the member's subscription, bumps the group epoch if the subscription or the topics
+//! have changed, computes a new target assignment if one is due, and returns the member's partitions.
+//! Partitions of a share group may have many owners, so no member waits for another to revoke them.
+//!
+//! However, a partition can only be assigned once its share coordinator has initialized its state, which the
+//! group requests in a background *job*. So that a joining member need not wait a whole heartbeat interval
+//! for its partitions, the response to a join is delayed:
+//!
+//! 1. `join_must_wait` finds that partitions are not initialized yet, that their offsets are being reset, or
+//!    that the assignment is being computed in the background.
+//! 2. `hold` stores the request in `delayed_joins`.
+//! 3. `answer_joins` checks again whenever a job or a computation ends, and responds in any case after
+//!    [`MAX_JOIN_DELAY_MS`].
 
 use std::{collections::BTreeSet, mem, sync::Arc};
 
@@ -56,7 +66,8 @@ impl ShareGroup {
             context.respond(from, GroupResponse::ShareHeartbeat(Ok(member.leave_response())));
             return Ok(());
         }
-        // Members report no partitions, so the previous epoch is always valid.
+        // The heartbeat of a share group reports no owned partitions. Passing an empty set makes `admit`
+        // always accept the previous member epoch, which a member sends if it has missed a response.
         self.admit(context, member, Some(&BTreeSet::new()))?;
         let former = self.update(context, member, |topics| {
             if let Some(new) = &heartbeat.topics {
@@ -68,8 +79,8 @@ impl ShareGroup {
         if member.joins() && self.join_must_wait(context, id) {
             self.hold(context, from, id);
         } else {
-            // The assignment of the current epoch may have been sent in response to a late request that the
-            // client had already abandoned, so send it again if the member's epoch is behind.
+            // If the member sends an old epoch, it has missed the response with its current assignment, for
+            // example because the client had already abandoned that request, so send the assignment again.
             let is_behind = member.member_epoch != self.current(id).epoch;
             self.answer_member(context, from, id, heartbeat.topics.is_some() || is_behind);
         }
@@ -111,8 +122,8 @@ impl ShareGroup {
     /// assignment interval, unless the interval was configured explicitly.
     fn assign_for(&mut self, context: &mut DecisionContext<'_, '_>, id: &str) {
         if self.type_state.is_altering() {
-            // Assign nothing while offsets are being altered, because the new offsets would take back records
-            // that the member has acquired.
+            // Assign nothing while AlterShareGroupOffsets is running, because it replaces the state of the
+            // partitions, including that of any records which the member would acquire meanwhile.
             return;
         }
         let is_urgent = self.current(id).assigned.is_empty()

@@ -1,18 +1,23 @@
-//! Jobs that make the share coordinators initialize, reset or delete the state of a group's share partitions.
-//! That state is in another internal topic, so the group records each job before it starts and again when it
-//! ends:
+//! Initializes, resets and deletes the delivery state of a share group's partitions (KIP-932).
 //!
-//! ```text
-//!   record: initializing or deleting ──► requests to share coordinators ──► record: initialized, or nothing
-//! ```
+//! That state is stored by the share coordinators in `__share_group_state`, so the group coordinator cannot
+//! change it atomically with its own records. It runs a *job* instead, one at a time per group:
 //!
-//! - A job starts only once its first record is durable, so a broker that is no longer the group's
-//!   coordinator cannot start one.
-//! - Each job that initializes state uses a new group epoch as its state epoch, which fences both the share
-//!   partition leaders and late requests of earlier jobs.
-//! - Members get a partition only after the second record, because until then its state may be initialized
-//!   again.
-//! - The group retries an unfinished deletion by itself, both after a failure and after being loaded.
+//! 1. `start` writes the group's [`StatePartitions`] record, which lists the job's partitions as initializing
+//!    or deleting.
+//! 2. Once that record is durable, the *driver*, which does the coordinator's I/O, sends the requests to the
+//!    share coordinators. A deposed group coordinator cannot make a record durable, so it cannot start a job.
+//! 3. `finish_job` receives the results and writes the record again, with the successful partitions as
+//!    initialized or removed. Only now may members get a new partition, because until then its state may be
+//!    initialized again.
+//!
+//! A job either serves an [`AdminRequest`], or is the group's *own* job, which initializes newly subscribed
+//! partitions and retries unfinished deletions, also those of a previous coordinator. After an event, the
+//! group calls `advance`, which starts the next job and prefers admin requests.
+//!
+//! Each job that initializes state uses a new group epoch as its *state epoch*. Share coordinators refuse
+//! requests with a lower state epoch, which fences both the partition leaders that have read the old state
+//! and late requests of earlier jobs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -197,7 +202,8 @@ impl ShareGroup {
         }
     }
 
-    /// Writes the record of `state`, even if it is unchanged, and hands the job's requests to the driver.
+    /// Writes the record of `state` and hands the job's requests to the driver. The record is written even if
+    /// it is unchanged, because its replication proves that this broker still coordinates the group.
     fn start(&mut self, context: &mut DecisionContext<'_, '_>, job: StateJob, state: StatePartitions) {
         let has_new_epoch =
             context.records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Epoch(_))));
@@ -238,8 +244,9 @@ impl ShareGroup {
         let failed: BTreeSet<TopicId> = errors.keys().map(|tp| tp.topic).collect_tree();
         let mut state = StatePartitions::clone(&before);
         state.deleting.retain(|topic, _| failed.contains(topic) || !job.deletes.contains(topic));
-        // The new partitions of a topic succeed or fail together. Otherwise the retried ones would look like
-        // partitions that were added to the topic later, and would start at offset 0.
+        // The new partitions of a topic succeed or fail together. Otherwise the topic would count as
+        // initialized, so that `start_own_job` would take the failed partitions for ones that were added to
+        // the topic later, and would start them at offset 0.
         let has_failed = |tp: &TopicPartitionId| match job.is_alter_offsets() {
             true => errors.contains_key(tp),
             false => failed.contains(&tp.topic),
@@ -250,8 +257,9 @@ impl ShareGroup {
             self.put(context, ModernRecord::Specific(Some(Arc::new(state))));
         }
         if errors.values().any(|error| error.code == ErrorCode::FENCED_STATE_EPOCH) {
-            // A deleted group with the same id has left state behind. Double the group epoch on each attempt
-            // until it exceeds the stored state epoch.
+            // A share coordinator has a higher state epoch, which a deleted group with the same id has left
+            // behind. The error does not include that epoch, so double the group epoch on each attempt until
+            // it is high enough.
             self.raise_epoch(context, self.group_epoch().clamp(1, MAX_EPOCH_STEP));
         } else if has_more && (self.is_assigning() || !self.waits_for_interval(context)) {
             // Bump the epoch so that the new partitions are assigned. This is unnecessary if an assignment is
@@ -350,8 +358,9 @@ impl ShareGroup {
         }
     }
 
-    /// Schedules the removal of deleted topics from the group's record. A topic that is merely absent from
-    /// the image is kept, because its partitions would be initialized again if it appeared later.
+    /// Schedules the removal of deleted topics from the group's record. This needs an explicit deletion: a
+    /// topic may also be absent because this broker's metadata is behind, and forgetting it would
+    /// reinitialize its partitions, and thus reset their state, once it appears.
     pub(crate) fn forget_topics(&mut self, context: &mut DecisionContext<'_, '_>, deleted: &[DeletedTopic]) {
         let state = self.type_state.state_partitions();
         self.type_state.deleted.extend(deleted.iter().map(|topic| topic.id).filter(|id| state.has(id)));

@@ -102,7 +102,8 @@ impl StreamsGroup {
         if !member.leaves() {
             let mut result = self.heartbeat(context, heartbeat)?;
             if is_new {
-                // As in Kafka, a new group starts with endpoints epoch 0 and without reported task offsets.
+                // As in Kafka, the heartbeat that creates the group leaves it with endpoints epoch 0 and
+                // without reported task offsets.
                 self.type_state.endpoints_epoch = 0;
                 result.endpoints_epoch = 0;
                 self.type_state.task_offsets.clear();
@@ -170,8 +171,8 @@ impl StreamsGroup {
         let interval_override = context.cluster.group_value(&self.id, "streams.task.offset.interval.ms");
         let lag_override = context.cluster.group_value(&self.id, "streams.acceptable.recovery.lag");
         Ok(StreamsHeartbeatResult {
-            // A member with an older topology did not request these topics, so they must not be created with
-            // its permissions.
+            // The caller creates the missing internal topics with this client's permissions. A member with an
+            // older topology did not request these topics, so its heartbeat must not create them.
             missing_topics: topology
                 .missing_topics
                 .iter()

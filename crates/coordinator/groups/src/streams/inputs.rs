@@ -1,5 +1,15 @@
-//! The inputs of a Streams assignment: the topology, the cluster's topics, the group's settings, and the task
-//! offsets that members report.
+//! Updates the inputs of a Streams group's assignor on each heartbeat (KIP-1071).
+//!
+//! - The *topology* comes from the first member that joins, and cannot be changed later.
+//! - The *configured topology* adds what follows from the cluster's topics: the number of tasks of each
+//!   subtopology, and the topics that are missing. It is cached, and derived again when the metadata hash of
+//!   the topology's topics changes (KIP-1101).
+//! - The *settings* are the number of standby replicas and the rack-aware tags.
+//! - The *task offsets* are the changelog positions that members report, from which the assignor learns who
+//!   has a task's state. They are only kept in memory.
+//!
+//! A change of any input except the task offsets bumps the group epoch, which leads to a new target
+//! assignment.
 
 use std::sync::Arc;
 
@@ -52,6 +62,8 @@ impl StreamsGroup {
         needs_epoch: bool,
     ) -> Result<Arc<ConfiguredTopology>, ApiError> {
         let topology = self.accept_topology(context, heartbeat.topology.as_ref())?;
+        // `topics_version` grows whenever a topic of the cluster changes, so the hash is only computed again
+        // after such a change, or if the cache is empty.
         let version = Some(context.cluster.topics_version);
         let mut hash = self.topics_hash();
         if self.topics_version != version || self.type_state.configured.is_none() {

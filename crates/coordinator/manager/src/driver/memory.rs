@@ -1,9 +1,15 @@
-//! Accounts for the memory usage of a shard, and refuses new groups and ids beyond the node's limit (ADR
-//! 0054).
+//! Limits the memory that clients can occupy by creating groups and transactional ids (ADR 0054).
 //!
-//! Measuring a shard may visit all of its state, which is too slow to do for every request. Therefore only
-//! the estimated size of a new group or id is added immediately, and all other changes are picked up by a
-//! delayed recount.
+//! Each *shard*, which is the coordinator of one partition of an internal topic, has a *reservation* that
+//! reports its size to a memory pool of the node. Measuring a shard may visit all of its state, which is too
+//! slow to do for every request, so the reservation is maintained in two ways:
+//!
+//! - Before a client's request creates a group or id, `reserve` adds its estimated size, or refuses the
+//!   request if memory is short. Existing groups and ids may always grow.
+//! - Any change schedules a delayed *recount*, which measures the whole shard and corrects the reservation.
+//!
+//! If memory is short after a recount and the shard is one of the large ones, its coordinator is asked to
+//! expire idle state early.
 
 use ottla_config::{StateCreator, StateReservation};
 use ottla_net::blocking::block_in_place_if;
@@ -77,8 +83,8 @@ impl<C: HostedCoordinator> State<C> {
         if let Some(MemoryAccount { reservation, due }) = &mut self.memory_account {
             let count = || self.shard.core().map_or(0, C::memory);
             reservation.set(block_in_place_if(reservation.bytes() > LONG_COUNT, count));
-            // A large shard is rechecked periodically, because the growth of other state can cause a shortage
-            // even if this shard does not change.
+            // A large shard must expire idle state when memory is short, and other users of the pool can
+            // cause a shortage even if this shard does not change, so check it periodically.
             *due = reservation.is_large().then(|| now.plus(MAX_RECOUNT_MS));
         }
     }

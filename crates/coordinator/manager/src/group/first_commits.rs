@@ -1,10 +1,20 @@
 //! Delays the response to a group's first offset commit for a topic until the backup has stored it
 //! (docs/adr/0044).
 //!
-//! A restore can only set offsets for groups that are in the backup, and with `auto.offset.reset=latest` any
-//! other group would skip its input. A first commit therefore triggers an early backup, and waits for it for
-//! a limited time. Share groups do not commit offsets, so for them it is the assignment of new partitions
-//! that waits.
+//! The *backup* is a task that periodically writes the cluster's state, including committed offsets, to
+//! object storage. A cluster that is restored from it has no offsets for a group that began to consume after
+//! the last write, and with `auto.offset.reset=latest` that group would skip its input. A first commit
+//! therefore triggers an early write:
+//!
+//! 1. The request handler calls [`Coordinators::wait_for_backup`], which adds the group's partition of
+//!    `__consumer_offsets` (its *shard*) to the current [`WaitingCommits`] and wakes the backup task.
+//! 2. The backup task takes that set with [`FirstCommits::take`], and stores the offsets of these shards.
+//! 3. It drops the set, which releases the responses. If that takes longer than [`BACKUP_TIMEOUT`], they are
+//!    sent anyway.
+//!
+//! Share groups do not commit offsets, so for them it is the assignment of newly initialized partitions that
+//! waits. The group does not list these partitions as initialized until the wait is over, so the backup gets
+//! them from [`FirstCommits::new_partitions`], where a [`NewPartitionsGuard`] keeps them meanwhile.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -53,7 +63,7 @@ pub(super) struct NewPartitionsGuard<'a> {
 impl Drop for NewPartitionsGuard<'_> {
     fn drop(&mut self) {
         let mut new_partitions = self.commits.new_partitions.lock();
-        // The group's next job may have replaced the entry.
+        // The group may already have registered its next partitions, which must not be removed.
         if new_partitions.get(&self.group).is_some_and(|registered| Arc::ptr_eq(registered, &self.partitions))
         {
             new_partitions.remove(&self.group);
@@ -88,8 +98,8 @@ impl FirstCommits {
     }
 
     /// Returns the partitions of a share group that are initialized, but wait for the backup before they are
-    /// assigned. Call this before querying the group for its partitions, because otherwise a partition could
-    /// be missing from both results.
+    /// assigned. Call this before querying the group for its partitions. A partition moves from this list to
+    /// the group, so in the opposite order it could be missing from both results.
     pub fn new_partitions(&self, group: &str) -> Vec<TopicPartitionId> {
         self.new_partitions.lock().get(group).map(|registered| registered.to_vec()).unwrap_or_default()
     }

@@ -1,5 +1,18 @@
-//! The I/O of share groups: their requests to share coordinators, and the queries that partition leaders send
-//! to the group coordinator.
+//! The I/O of share groups (KIP-932), which has two independent parts.
+//!
+//! When a share group needs the state of its partitions initialized or deleted, the group coordinator emits a
+//! [`StateWork`], and [`change_state`] runs it as a background task:
+//!
+//! 1. It sends one request per partition to the share coordinators.
+//! 2. If partitions were initialized, it waits briefly until the *backup*, the task that copies the groups'
+//!    offsets to object storage, has stored their start offsets. A cluster that is restored from the backup
+//!    could otherwise skip their records.
+//! 3. It reports the results to the *shard*, the coordinator of the group's `__consumer_offsets` partition,
+//!    which may then assign the partitions.
+//!
+//! The second part serves partition leaders, which query the group coordinator whether a member that holds
+//! records is still in the group, and whether a partition without state is assigned, in which case its state
+//! has been lost.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
@@ -38,8 +51,9 @@ pub(super) async fn change_state(shard: Arc<Driver<Groups>>, work: StateWork) {
             Err(_) => {}
         }
     };
-    // A share group has no commits, so the backup must learn of new partitions before they are assigned to
-    // members.
+    // Consumer groups wait for the backup at their first commit. A share group has no commits, so it waits
+    // here, before its new partitions are assigned. The group does not list these partitions as initialized
+    // yet, so they are registered for the backup until `guard` is dropped.
     let backup = &shard.shared.dependencies.first_commits;
     let initialized = initialized_partitions(&work, &errors);
     let has_other_changes = initialized.len() < work.changes.len();

@@ -1,8 +1,17 @@
-//! Keeps the log short: snapshots of idle share partitions (Kafka's *cold* snapshots), pruning, and
-//! tombstones for deleted topics.
+//! Keeps a partition of `__share_group_state` short.
 //!
-//! The timers are only started when records are written, so a shard without writes has no timers once its log
-//! has been pruned.
+//! The topic is not compacted. The state of a share partition consists of its newest snapshot record and the
+//! update records after it, so the share coordinator can only delete (*prune*) the log before the oldest
+//! snapshot that is still needed. A single idle share partition would prevent that forever. The coordinator
+//! of each partition (a *shard*) therefore has two timers:
+//!
+//! - The `cold` timer writes a new snapshot of every share partition that has had none since the timer was
+//!   set. Kafka calls these *cold* snapshots.
+//! - The `prune` timer requests the deletion of the records that no share partition needs anymore.
+//!
+//! The timers are started by writes, so a shard without writes has no timers once its log has been pruned.
+//!
+//! The share partitions of deleted topics get tombstones, after which their records can be pruned too.
 
 use ottla_state_machine::{Ctx, Decision, DecisionOf};
 use ottla_types::{Millis, Offset};
@@ -49,10 +58,11 @@ impl ShareStates {
         }
     }
 
-    /// Deletes the states of topics that are not in the image.
+    /// Deletes the states of topics that are not in the metadata image.
     ///
-    /// A missing topic cannot merely be newer than the image, because earlier coordinators stopped at the
-    /// metadata change that made this broker the leader.
+    /// Such a topic was deleted, and cannot merely be newer than the image. Earlier coordinators only wrote
+    /// state for topics in their own metadata, and they stopped at the metadata change that made this broker
+    /// the leader, which the image includes.
     pub(super) fn forget_deleted_topics(&mut self, now: Millis) -> DecisionOf<Self> {
         let deleted = self.states.keys().filter(|key| self.is_deleted(key));
         let records: Vec<_> = deleted.cloned().map(Record::Tombstone).collect();
@@ -73,8 +83,9 @@ impl ShareStates {
                 records.push(Record::Snapshot(key.clone(), Snapshot { created, is_used, ..snapshot }));
             }
         }
-        // Schedule another round if requests have written records since `before`. The snapshots of this round
-        // alone do not need one.
+        // Set the timer again if requests have written records since it was last set, because those records
+        // will become old too. The snapshots that were just written are no reason to set it, since an idle
+        // shard would otherwise rewrite them forever.
         if self.next_offset > before {
             self.timers.start(&self.config, ctx.now, self.next_offset + records.len() as Offset);
         }

@@ -1,4 +1,13 @@
-//! The stored state of one share partition.
+//! The state of one share partition (one partition as one share group sees it) in the share coordinator's
+//! memory.
+//!
+//! The state consists of a start offset, before which all records are finished, and of *batches*, which are
+//! the ranges of later offsets with their delivery state and count. It is built from two kinds of records in
+//! `__share_group_state`: a snapshot replaces the whole state, and an update is merged into it.
+//!
+//! The state also keeps a `history`: the most recent leader epochs of the consumed partition's log at the
+//! last write. Comparing it with the history of a later leader reveals whether that log has lost records
+//! since.
 
 use std::borrow::Cow;
 
@@ -78,8 +87,8 @@ impl SharePartitionState {
         self.batches.end().unwrap_or(self.start)
     }
 
-    /// Returns the state truncated to the offset at which the leader's log diverges, which removes the
-    /// records that this log has lost.
+    /// Returns the state without the offsets that the partition's log has lost and may reuse for new records.
+    /// `history` has the leader epochs of the current leader's log.
     pub(super) fn truncated_to_log(&self, history: &LeaderEpochHistory) -> Cow<'_, Self> {
         let Some(divergence) =
             self.history.divergence_offset(history).filter(|divergence| *divergence < self.end())

@@ -1,4 +1,18 @@
-//! Handles the five share state requests. The checks run in Kafka's order and use Kafka's error messages.
+//! Handles the five requests to a share coordinator (KIP-932), each for one share partition. The handlers
+//! only return records, which change the state once the log has accepted them. The checks run in Kafka's
+//! order and use Kafka's error messages.
+//!
+//! - `initialize` creates the state, or replaces it for an offset reset. The group coordinator sends it with
+//!   a new *state epoch*, which fences writes that are based on the old state.
+//! - `read` loads the state for the partition's leader, and stores its leader epoch, which fences earlier
+//!   leaders.
+//! - `write` merges the leader's delivery outcomes into the state.
+//! - `summarize` returns the state without its batches, and `delete` removes it.
+//!
+//! If all replicas of the consumed partition lose the end of its log, new records reuse offsets that the
+//! state regards as finished. Reads and writes therefore carry the leader epochs of the leader's log (its
+//! *history*). If they show that this log diverges from the one that the state was written for, the state is
+//! truncated at that offset, so that the new records are delivered.
 
 use std::cmp::Ordering;
 
@@ -20,15 +34,16 @@ impl ShareStates {
         let old = self.states.get(&key);
         old.map_or(Ok(()), |old| check_state_epoch(old, state_epoch))?;
         self.check_exists(&key)?;
-        // A retried request may arrive after the first deliveries, and unlike in Kafka it must not erase
-        // their outcomes. A request with the stored epoch is not always a retry, because Kafka's group
-        // coordinator also uses one epoch for two resets, but it only does so if no member has joined between
-        // them.
+        // Ignore a retry, which may arrive after the first deliveries and, unlike in Kafka, must not erase
+        // their outcomes. The stored epoch alone does not identify a retry, because Kafka's group coordinator
+        // uses one epoch for two resets if no member has joined between them. A request with a start offset
+        // is therefore still applied as long as no leader has changed the state (`is_used`).
         if old.is_some_and(|old| old.state_epoch == state_epoch && (old.is_used || start == UNKNOWN_START)) {
             return Ok(None);
         }
-        // Store the current leader epoch with a reset, because records of later epochs are newer than the
-        // reset and must be delivered even if their offsets are below its start offset.
+        // Store the partition's current leader epoch with a reset. If the log later loses its end, records of
+        // later epochs may get offsets below `start`, and must be delivered nevertheless, because they are
+        // newer than the reset.
         let partition = self.image.partition_by_id(key.partition.topic, key.partition.partition);
         let history = match (old, partition) {
             (Some(old), _) if (old.state_epoch, old.start) == (state_epoch, start) => old.history.clone(),
@@ -81,8 +96,8 @@ impl ShareStates {
         check_sign("state epoch", write.state_epoch)?;
         let stored = self.states.get(&key).ok_or_else(|| uninitialized("Write"))?;
         check_leader_epoch(stored, write.leader_epoch)?;
-        // Unlike Kafka, also refuse a higher epoch, which can only belong to a deleted group with the same
-        // id.
+        // Unlike Kafka, also refuse a higher state epoch. The leader can only have read it from the state of
+        // a deleted group with the same id.
         if write.state_epoch != stored.state_epoch {
             return Err(fenced_state());
         }
@@ -90,8 +105,8 @@ impl ShareStates {
         if !write.batches.iter().all(is_valid) {
             return Err(invalid_batch());
         }
-        // Check for lost records again, because the record that the leader's read wrote may have been lost as
-        // well.
+        // The leader's read has already truncated the state if the partition had lost records. Check again,
+        // because `__share_group_state` may have lost the record of that truncation as well.
         let stored = &*stored.truncated_to_log(&write.history);
         let history = stored.history.after(write.history);
         // Writes may arrive out of order, so the start offset never moves backwards. The count of finished

@@ -1,5 +1,18 @@
-//! Compares local logs with the source's to create cursors, and handles the problems that invalidate a
-//! cursor.
+//! Compares the logs of mirrored partitions with those in the source cluster, before the fetcher copies
+//! batches.
+//!
+//! The local log must stay a prefix of the source's, which may have been truncated or replaced after any
+//! error. A partition is therefore fetched only while it has a [`Cursor`], a fetch position for which this
+//! has been checked. To *align* a partition is to create its cursor:
+//!
+//! 1. OffsetForLeaderEpoch requests find the end of the last leader epoch that both logs have (KIP-279).
+//! 2. ListOffsets requests return the source's log start offset and high watermark.
+//! 3. [`Cursor::align`] checks them against the local log, and the fetcher begins to fetch the partition.
+//!
+//! After a problem here or in a later fetch, [`Fetcher::fail`] drops the cursor and schedules another
+//! comparison. It also starts the remedy, if there is one: it truncates records that the source lacks if the
+//! operator has consented (`--recover --truncate`), requests a higher local leader epoch, or has the source's
+//! metadata refreshed.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -103,7 +116,8 @@ impl Fetcher {
 
     /// Returns the end of the last common epoch of each partition.
     async fn epoch_ends<'a>(&self, due: &'a [(PartitionToMirror, MirroredLog)]) -> Result<EpochEnds, Error> {
-        // After a cutover and another `--start`, the local log can end with epochs that the source never had.
+        // If the topic was writable here before it was mirrored, the local log can end with epochs that the
+        // source never had, so the first request names at most the source's current epoch.
         let highest_source_epoch =
             |job: &PartitionToMirror| if job.source_epoch < 0 { i32::MAX } else { job.source_epoch };
         let mut unresolved: Vec<_> = due
@@ -161,7 +175,9 @@ impl Fetcher {
         entry.job.led.report(problem);
     }
 
-    /// Asks the controller for higher leader epochs. If that fails, the next comparison triggers a retry.
+    /// Asks the controller for higher leader epochs for the partitions in `low_epochs`. A local leader needs
+    /// one when the epochs of the source's batches reach its own, and after it has truncated its log. If the
+    /// request fails, the next comparison triggers a retry.
     pub(super) async fn raise_epochs(&mut self) {
         for partitions in std::mem::take(&mut self.low_epochs).chunks(MAX_PARTITIONS) {
             if let Err(error) = self.link.alter(MirrorChange::RaiseEpochs(partitions.to_vec())).await {
@@ -204,6 +220,7 @@ fn truncate_if_allowed(job: &PartitionToMirror, problem: MirrorProblem) -> Mirro
                 replica.name(),
                 path.display()
             );
+            // Followers and readers assume that the batch at an offset never changes within a leader epoch.
             MirrorProblem::NeedsEpoch(expected_end.leader_epoch)
         }
         Err(error) => MirrorProblem::Waiting(error.to_string()),

@@ -1,7 +1,10 @@
-//! A lock that lets only one resend or discard run change the progress at a time.
+//! A lock that lets only one client at a time resend or discard the dead letters of a share group, so that no
+//! record is sent twice. One such operation is called a *run*.
 //!
-//! The lock is the leadership of the classic group whose offsets store the progress. If the holder crashes,
-//! its session timeout releases the lock.
+//! Runs store which dead letters they have handled as the committed offsets of a classic group. That group
+//! also serves as the lock, so that no further API or permission is needed: a run joins the group if it is
+//! empty, and has the lock if it becomes the group's leader. The holder sends no heartbeats, because each of
+//! its offset commits renews its session. If it crashes, the session timeout releases the lock.
 
 use ottla_codec::{
     StrBytes,

@@ -1,9 +1,14 @@
-//! Reads and stores which dead letters were resent or discarded.
+//! Reads and stores the *progress*: which records of a share group's dead letter topic (KIP-1191) were
+//! *handled*, that is, resent or discarded.
 //!
-//! The progress is stored as the committed offsets of a consumer group. The metadata of each commit has the
-//! form `ranges@epoch`: the handled ranges beyond the committed offset, and the partition's leader epoch. If
-//! the log was later truncated, the epoch shows which offsets now belong to new records that were never
-//! handled.
+//! The progress is stored as the committed offsets of the consumer group `ottla-resend.GROUP`. The committed
+//! offset is the first one that is not handled. Because users can select single dead letters, later ones may
+//! be handled too, so the commit's metadata has the form `ranges@epoch`: the handled ranges beyond the
+//! committed offset, and the partition's leader epoch. If the log was later truncated, the epoch shows which
+//! offsets now belong to new records that were never handled.
+//!
+//! A *run* (one resend or discard operation) reads the progress, takes the [`Lock`] that keeps other runs
+//! out, updates the progress in memory with `with` and `set`, commits it with `store`, and unlocks.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -79,7 +84,8 @@ impl<'a> Progress<'a> {
         Ok(Self { client, group, stored, partitions, lock: None })
     }
 
-    /// Locks out other runs until [`unlock`](Self::unlock), which must be called even if this fails.
+    /// Locks out other runs until [`unlock`](Self::unlock), which must be called even if this fails. It fails
+    /// if another run has the lock, or has changed the progress since it was read.
     pub(super) async fn lock(&mut self) -> Result<(), ResendError> {
         let lock = Lock::take(self.client, &self.group).await.map_err(self.store_error())?;
         self.lock = lock;

@@ -1,4 +1,10 @@
-//! Reads a partition one fetch at a time, within the caller's limits.
+//! Reads a range of offsets one fetch at a time, for the code that counts and resends a share group's dead
+//! letters (KIP-1191).
+//!
+//! A [`Reader`] reads two kinds of topics: the dead letter topic, with `read_committed`, and the original
+//! topics, with `read_uncommitted`, to get the records of which a dead letter has no copy. The console runs
+//! this code inside a broker with little memory, so a record that exceeds the limits in [`ReadContext`] is
+//! reported as too large instead of being decoded.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -59,8 +65,9 @@ impl<'a> Reader<'a> {
     /// past the accepted records and past offsets that have no record. Returns false if the caller wants to
     /// stop, or if an open transaction blocks the read.
     ///
-    /// `read_committed` selects the isolation level `read_committed`. It is used for the dead letter topic,
-    /// where an offset beyond the end of the partition is an error.
+    /// `read_committed` is true for the dead letter topic. Besides selecting the isolation level, it makes an
+    /// offset beyond the end of the partition an error, because the caller has taken its offsets from that
+    /// log. In an original topic, such an offset only means that the record is gone.
     pub(super) async fn step(
         &mut self,
         at: &TopicPartition,
@@ -136,8 +143,9 @@ impl<'a> Reader<'a> {
         // A throttled response has no partitions.
         let (_, data) = found.ok_or_else(|| temporary(ErrorCode::THROTTLING_QUOTA_EXCEEDED))?;
         Error::check(data.error_code, None).map_err(Error::retriable_if_temporary)?;
-        // A new leader's high watermark can be below the end offset that the previous leader reported
-        // (KIP-207).
+        // The record is not necessarily gone, because a new leader's high watermark can be below the end
+        // offset that the previous leader reported. ListOffsets fails in that state (KIP-207), so use it to
+        // confirm the end.
         if offset >= data.high_watermark {
             let ends = self.context.client.offsets_at(vec![(at.clone(), leader)], OffsetSpec::LATEST).await;
             if read_committed || !ends[at].is_ok_and(|end| end <= offset) {

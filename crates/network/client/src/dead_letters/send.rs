@@ -1,7 +1,17 @@
-//! Resends the records of dead letters to their original partitions.
+//! Produces the records that a share group has failed to process to their original partitions again.
 //!
-//! The work is done in chunks: read some dead letters, fetch the original records of those that have no copy,
-//! produce the records, and store the progress.
+//! Each such record has a *dead letter* (KIP-1191): a record in the dead letter topic whose headers name the
+//! original partition and offset, and which may contain a copy of the original. One call of
+//! [`DeadLetters::send`] is a *run*. It takes a lock that keeps other runs out, and works through the
+//! selected offsets in *chunks*:
+//!
+//! 1. `read_chunk` reads the dead letters of one fetch.
+//! 2. `complete` fetches the original records of those without a copy, if the user trusts their offsets.
+//! 3. `send_chunk` produces the records, with one batch for consecutive dead letters of the same partition.
+//! 4. The *progress*, which is the set of handled offsets, is committed to a consumer group.
+//!
+//! The progress is stored after the records are written, so each record is sent at least once. A dead letter
+//! that cannot be sent is skipped with a [`SkipReason`], and does not count as handled.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -59,8 +69,8 @@ pub struct ResendOutcome {
     pub skipped: usize,
     /// The first few of those dead letters for each reason, as `partition:offset`.
     pub skipped_by_reason: BTreeMap<SkipReason, FirstFew>,
-    /// The offsets that the run did not reach, if it ended early. After a run with `include_handled`, they
-    /// cannot be derived from the stored progress.
+    /// The offsets that the run did not reach, if it ended early. They cannot be derived from the stored
+    /// progress if the run included dead letters that were already handled (`include_handled`).
     pub rest: Option<Selection>,
     /// True if the stored progress may not include the last records written, so that another run would repeat
     /// them.
@@ -182,6 +192,7 @@ impl Run<'_, '_> {
         if !reader.step(at, offsets, true, &mut add).await? || !self.complete(&mut chunk).await? {
             return Ok(None);
         }
+        // The original records have filled the chunk, so leave the remaining dead letters to the next one.
         if let Some(first) = chunk.iter().position(|one| matches!(one.content, Content::NeedsFetch(..))) {
             offsets.start = chunk[first].offset;
             chunk.truncate(first);
@@ -240,7 +251,8 @@ impl Run<'_, '_> {
             }
             has_room
         };
-        // By default, a share group also receives the records of open and aborted transactions.
+        // Use `read_uncommitted`, because by default a share group also receives the records of open and
+        // aborted transactions.
         let should_continue = self.letters.reader.step(&at, &mut offsets, false, &mut fill).await?;
         for (_, index) in index_by_offset.range(..offsets.start) {
             letters[*index].content = Content::Skipped(SkipReason::Gone);

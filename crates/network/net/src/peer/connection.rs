@@ -1,5 +1,21 @@
-//! One connection to a peer. Its task writes the requests, and hands each response to the caller that waits
-//! for it.
+//! One outgoing TCP connection to a peer, which is another node. A `Peer` sends its requests over one such
+//! connection, and opens a new one when [`PeerConnection::is_open`] turns false.
+//!
+//! `Setup` prepares the connection with `start`, `negotiate_versions` and `authenticate`, in this order.
+//! After that, many callers can use `exchange` concurrently. The connection's task writes their requests in
+//! queue order, and because Kafka's protocol keeps responses in that order, it hands each response to the
+//! oldest waiting caller.
+//!
+//! The connection accepts no new requests in three cases:
+//!
+//! - It was closed or lost, which also fails all waiting callers.
+//! - Its SASL session is about to expire (KIP-368).
+//! - It seems to have reached the wrong node, for example after two nodes have swapped their addresses. The
+//!   sign is that for several seconds it has received only refusals, which are errors such as
+//!   `NOT_CONTROLLER`.
+//!
+//! In the last two cases the socket stays open, at least until the replacement has received its first
+//! response.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -83,7 +99,8 @@ pub(super) struct PeerConnection {
     pub(super) meter: Meter,
     /// The peer's broker epoch when the connection was made.
     pub(super) epoch: Option<i64>,
-    /// True if the peer is known to have verified that it is the intended node.
+    /// True if the peer has confirmed that it has the expected cluster id and node id (KIP-1242). Refusals
+    /// then do not make the connection suspect.
     pub(super) is_verified: bool,
     /// Tracks refusals, which are errors such as `NOT_CONTROLLER` that a wrong node would respond with.
     wrong_node_detector: Mutex<WrongNodeDetector>,
@@ -156,8 +173,9 @@ impl PeerConnection {
         }
         let apis = response?.api_keys;
         self.versions = apis.iter().map(|one| (one.api_key, (one.min_version, one.max_version))).collect();
-        // KIP-1242 covers only brokers, and before SASL authentication a different part of Kafka answers
-        // ApiVersions.
+        // A successful response proves the peer's identity only if the peer has checked it. KIP-1242 covers
+        // only brokers, and on a SASL listener, Kafka answers this ApiVersions request in its authentication
+        // code instead of its normal request handler.
         self.is_verified = matches!(target.id, Some(PeerId::Broker(_)))
             && options.security.auth.is_none()
             && self.common_version(api::API_VERSIONS, IDENTITY_VERSION..=i16::MAX).is_ok();
@@ -207,6 +225,7 @@ impl PeerConnection {
 
     /// Keeps the previous connection open until the first response arrives on this one.
     pub(super) fn keep_previous_open(&self, before: Arc<Self>) {
+        // Drop the predecessor of the old connection, so that repeated reconnects do not build a chain.
         before.previous.lock().take();
         *self.previous.lock() = Some(before);
     }
@@ -374,6 +393,8 @@ impl Reader {
     ) -> std::io::Result<()> {
         loop {
             let announced = self.read.read_i32().await.inspect_err(|error| self.meter.record_end(error))?;
+            // With a memory budget, a response that is too long does not end the connection, because
+            // `read_response` skips it.
             let max = if self.memory.is_some() { usize::MAX } else { self.max_bytes };
             let length = usize::try_from(announced).ok().filter(|length| (4..=max).contains(length));
             let front = |in_flight: &InFlight| in_flight.0.lock().pop_front();
@@ -422,8 +443,8 @@ impl Reader {
         Ok((frame.get_i32(), Ok(frame)))
     }
 
-    /// Reads a frame. The length is within bounds. The kernel provides the buffer's pages only as bytes
-    /// arrive.
+    /// Reads a frame whose length the caller has checked against `max_bytes`. Allocating the whole buffer at
+    /// once is cheap, because the kernel provides its pages only as bytes arrive.
     async fn read_frame(&mut self, length: usize) -> std::io::Result<Bytes> {
         if length < POOLED_MIN {
             let mut frame = vec![0; length];

@@ -1,4 +1,16 @@
-//! A connection to another node that is used only to detect whether the node is alive.
+//! A connection to another node that is used only to detect whether the node's process is alive.
+//!
+//! When a process exits, its kernel closes all its sockets at once. Controllers and brokers therefore keep an
+//! idle connection to each broker (see `ottla-membership`), so that they notice a killed broker long before
+//! its session expires:
+//!
+//! 1. [`contact`] opens the connection.
+//! 2. [`LivenessConnection::lost`] waits until it ends.
+//! 3. [`LivenessConnection::was_closed_by_peer`] then distinguishes an orderly close from a reset, which a
+//!    firewall could have caused while the process is still running.
+//!
+//! An open connection does not show that the process still serves requests. For that,
+//! [`LivenessConnection::probe`] sends one.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -52,8 +64,8 @@ pub struct LivenessConnection {
     connection: PeerConnection,
     target: Arc<Target>,
     options: PeerOptions,
-    /// True until the peer's identity is checked and this node has authenticated. Kafka answers only one
-    /// probe before authentication.
+    /// True while the peer's identity must still be checked, or this node must still authenticate. The first
+    /// probe then does both, because before authentication, Kafka answers only one ApiVersions request.
     needs_greeting: bool,
 }
 

@@ -1,4 +1,14 @@
 //! State that all outgoing connections of a node share: the DNS cache, and the reachability of each peer.
+//!
+//! A peer is another node that this node connects to. Several components connect to the same peer, such as
+//! replica fetchers and transaction coordinators, but an outage should be reported only once. [`Network`]
+//! therefore keeps one `Target` for each pair of node id and address, in which all those connections record
+//! their responses and failures. A bootstrap address has a `Target` without an id.
+//!
+//! [`Network`] also answers two questions from the cluster metadata:
+//!
+//! - `has_lost_role`: was the broker fenced or restarted, so that a stalled request to it should fail early?
+//! - `metadata_status`: should an unreachable peer be running, so that the operator needs a warning?
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -70,7 +80,8 @@ pub struct PeerState {
 
 type Targets = BTreeMap<(Option<PeerId>, Address), Arc<Target>>;
 
-/// The peers of one process. The default is for tools: it checks no identity and reports no outage.
+/// The peers of one process. The default is for command-line tools, which have no cluster id and therefore
+/// neither check the identity of peers nor report outages.
 #[derive(Default)]
 pub struct Network {
     pub(super) dns: DnsCache,
@@ -132,8 +143,11 @@ impl Network {
         is_broker && self.epoch_of(id).is_none_or(|now| epoch.is_some_and(|epoch| epoch != now))
     }
 
-    /// Returns what the metadata says about a peer, which decides whether its failures deserve a warning. A
-    /// controller announces its clean shutdown by registering with the nil incarnation id (ADR 0046).
+    /// Returns what the metadata says about a peer, which decides whether its failures deserve a warning.
+    /// `Gone` suppresses the warning, and `Fenced` suppresses it if the peer's port is closed.
+    ///
+    /// Kafka's metadata does not show the clean shutdown of a controller, so an Ottla controller announces it
+    /// by registering once more, with the nil UUID as its incarnation id (ADR 0046).
     pub(super) fn metadata_status(&self, target: &Target) -> MetadataStatus {
         let image = self.image.get();
         let (host, port) = &target.address;
@@ -142,7 +156,9 @@ impl Network {
         if self.is_stopped_controller(&image, &target.address) {
             return MetadataStatus::Gone;
         }
-        // The recorded shutdown may be old, so it explains only a closed port.
+        // This node has never reached the controller, which may therefore have restarted behind a firewall
+        // since it announced its shutdown. `Fenced` excuses only a closed port, so timeouts still cause a
+        // warning.
         let has_stopped = |node: &ControllerRegistration| {
             let is_meant = target.id == Some(PeerId::Controller(node.id)) || listens(&node.listeners);
             node.incarnation_id.is_nil() && is_meant
@@ -151,7 +167,8 @@ impl Network {
             return MetadataStatus::Fenced;
         }
         let Some(id) = target.id else {
-            // Leave the report to the connections that know the node's id, so that there is only one warning.
+            // This is a bootstrap address. If it also belongs to a peer with a known id, that peer's `Target`
+            // reports the outage, so `Gone` prevents a second warning.
             let is_broker = image.brokers.values().any(|broker| listens(&broker.listeners));
             let is_reported = is_broker || self.fails_with_id(&target.address);
             return if is_reported { MetadataStatus::Gone } else { MetadataStatus::Unlisted };

@@ -1,7 +1,23 @@
-//! Decides when a peer counts as unreachable, and when to warn the operator.
+//! Decides when another node (a peer) counts as unreachable, and when to warn the operator.
 //!
-//! A failed request starts probes, and failures that persist become an outage. The cluster metadata is used
-//! to avoid warnings about peers that were shut down on purpose.
+//! All connections to a peer record their responses and failures in one [`PeerHistory`]. A single failed
+//! request proves little, and a peer that was shut down on purpose deserves no warning, so the history goes
+//! through these steps:
+//!
+//! 1. A request fails. This begins a failure streak, and a task in `target.rs` starts to probe the peer,
+//!    which means that it tries to connect again and again.
+//! 2. A probe fails [`OUTAGE_AFTER`] or more after the first failure. The streak is now an [`Outage`], which
+//!    appears in the metrics and causes a warning.
+//! 3. Any response from the peer ends the streak, and with it the probes.
+//!
+//! The peer's [`MetadataStatus`] adds exceptions:
+//!
+//! | Status | Exception |
+//! |---|---|
+//! | `Active` | None. |
+//! | `Fenced` | A closed port ends the streak, unless it is already an outage. |
+//! | `Unlisted` | A closed port warns only after [`RESTART`]. Probes stop after [`NEEDED`]. |
+//! | `Gone` | Probes stop, and there is no warning. |
 
 use std::{io::ErrorKind, time::Duration};
 
@@ -35,7 +51,8 @@ pub(super) enum MetadataStatus {
     Fenced,
     /// The metadata does not say whether the peer should be running, as is the case for controllers.
     Unlisted,
-    /// The peer has stopped cleanly, has left the cluster, or has another address.
+    /// The peer has stopped cleanly, has left the cluster, or has another address. Also used for a bootstrap
+    /// address whose failures are already reported under a node id.
     Gone,
 }
 
@@ -95,8 +112,8 @@ impl PeerHistory {
     ) -> Option<Outage> {
         let failure = self.failure.as_mut()?;
         let is_closed = matches!(error, PeerError::Connect(e) if e.kind() == ErrorKind::ConnectionRefused);
-        // The controller has already reported that this broker is gone, and it may have been a clean
-        // shutdown.
+        // The metadata already shows that this peer is down, and a closed port is what a clean shutdown
+        // leaves behind, so there is nothing new to report.
         if status == MetadataStatus::Fenced && is_closed && failure.cause.is_none() {
             self.failure = None;
             return None;

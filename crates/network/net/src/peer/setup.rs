@@ -1,5 +1,15 @@
-//! Establishes one connection to a peer. Tries all addresses of its host name, staggered as in Happy Eyeballs
-//! (RFC 8305).
+//! Establishes one outgoing connection to another node (a peer).
+//!
+//! A host name can have several addresses, and some of them may be dead, or belong to a different node by
+//! now. The addresses are therefore tried in parallel, staggered as in Happy Eyeballs (RFC 8305), and the
+//! first one to complete these steps wins:
+//!
+//! 1. Open the TCP connection.
+//! 2. Perform the TLS handshake, if the listener uses TLS.
+//! 3. Send ApiVersions, with which the peer can also check that it is the intended node (KIP-1242).
+//!
+//! Only the winner then authenticates. A bare connection stops after step 2. It is for `contact`, which only
+//! needs an idle connection to notice when the peer's process exits.
 
 use std::{
     io::{self, ErrorKind},
@@ -33,7 +43,8 @@ pub(super) struct Setup<'a> {
     pool: Arc<BufferPool>,
     /// Timeout of each stage: the DNS lookup, the handshakes with one address, and authentication.
     limit: Duration,
-    /// True if the connection sends nothing except the TLS handshake, and has no timeouts.
+    /// True if the connection sends nothing except the TLS handshake. Its socket also gets no TCP keepalive
+    /// and no TCP user timeout.
     is_bare: bool,
 }
 
@@ -99,7 +110,8 @@ impl<'a> Setup<'a> {
                     Some(Err(error)) => errors.push(error),
                     None => return Err(explain(errors, &dns_entry.borrow())),
                 },
-                // The address may be unresponsive because the peer has moved.
+                // No attempt has ended yet, perhaps because the peer has moved, so look up its name again.
+                // The next iteration tries another address.
                 () = sleep(STAGGER) => drop(dns.refresh(host)),
             }
         }
@@ -127,8 +139,8 @@ impl<'a> Setup<'a> {
     /// connection is bare.
     async fn shake_hands(&self, address: SocketAddr) -> Result<PeerConnection, PeerError> {
         let Self { target, options, .. } = self;
-        // This timeout does not grow, because TCP retransmits at increasing intervals, and would be slow to
-        // notice that the network has recovered.
+        // Unlike `self.limit`, this timeout does not grow after failures. TCP retransmits at increasing
+        // intervals, so one long attempt would notice later than a new one that the network has recovered.
         let limit = options.setup_timeout.min(NETWORK_TIMEOUT);
         let stream =
             within(limit, TcpStream::connect(address)).await.ok_or_else(|| no_response_error(address))?;

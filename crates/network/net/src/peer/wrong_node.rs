@@ -39,7 +39,8 @@ pub(super) struct WrongNodeDetector {
 }
 
 impl WrongNodeDetector {
-    /// Counts a response, before its content is known.
+    /// Must be called for every response, before its content is known. Whether it is a refusal is only
+    /// reported afterwards, so this call ends the run of refusals if the previous response was not one.
     pub(super) fn record_response(&mut self) {
         if !std::mem::take(&mut self.last_was_refusal) {
             self.since = None;

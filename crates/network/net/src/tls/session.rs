@@ -1,7 +1,17 @@
-//! The TLS session of one client connection, which decrypts received bytes and encrypts data to be sent.
+//! The TLS session of one client connection, which decrypts received bytes and encrypts data to be sent. It
+//! does no I/O: its caller, `Transport`, reads and writes the socket.
 //!
 //! It uses the unbuffered API of rustls, so that an idle connection holds no buffer, and one system call can
-//! read or write many TLS records.
+//! read or write many TLS records. In return, the session itself must keep the bytes of an incomplete record
+//! between two reads. The caller receives data in these steps:
+//!
+//! 1. It borrows a buffer, and [`TlsSession::resume`] copies the kept bytes to its start.
+//! 2. It appends new bytes from the socket.
+//! 3. [`TlsSession::receive`] decrypts the complete records, and keeps the incomplete rest.
+//! 4. [`TlsSession::take_ready`] returns any plaintext that did not fit into the output buffer.
+//!
+//! To send data, the caller first writes the protocol messages from [`TlsSession::take_outgoing`], and then
+//! the output of [`TlsSession::encrypt`]. In this file, a record is always a TLS record.
 
 use std::{io, sync::Arc};
 

@@ -1,5 +1,15 @@
-//! The server side of the TLS handshake. The client is not authenticated yet, so the memory and CPU time that
-//! it can consume are limited.
+//! The server side of the TLS handshake, which a listener runs for each new connection, under a timeout.
+//!
+//! The client is not authenticated yet, so the resources that it can consume are limited:
+//!
+//! - Memory: a client that leaves a handshake message unfinished forces the server to buffer it. Beyond
+//!   [`UNRESERVED_MAX`] bytes, the handshake must therefore reserve the memory from a budget that all
+//!   handshakes share. It is aborted if that budget is exhausted, or if more than half of it is in use and
+//!   the reservation is older than `SLOW_AFTER`.
+//! - CPU time: if the listener asks for client certificates, a semaphore limits how many handshakes compute
+//!   at a time.
+//! - Wakeups: the socket's low-water mark (`SO_RCVLOWAT`) is set to the bytes that the current TLS record
+//!   lacks.
 
 use std::{io, sync::Arc};
 

@@ -1,4 +1,16 @@
-//! The reasons why a group is stalled in a partition, or seems to be.
+//! Determines why a group is not keeping up in one partition, for the diagnosis that operators see.
+//!
+//! The input is a [`Position`], which joins the group's offset, the leader's description of the log, and for
+//! a share group the state of the share partition. The decision rests mainly on two observations:
+//!
+//! - The age of the waiting record, which is the first record that the group has not finished. It is old from
+//!   two minutes on (`LAG_THRESHOLD_MS`), and young if it is known to be below that. If it is unknown, or
+//!   only a lower bound below the threshold, it is neither.
+//! - The motion of the group's offset, which brokers sample: `Moves` if it has changed in the last two
+//!   minutes, `Still` if it has not despite lag, and `Unknown` if it was not watched for long enough.
+//!
+//! A partition has at most two causes: one that lies in the log ([`of_log`]), and one that lies in the group
+//! ([`of_share_error`], or else [`of_lag`]).
 
 use ottla_report::{
     GroupLag, SharePartitionLimit, SharePartitionReport,
@@ -11,25 +23,46 @@ use super::Position;
 /// verdict, which is the finding that summarizes the group. `messages.rs` has the message for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cause {
+    /// The partition has no leader.
     NoLeader,
+    /// The ISR is below `min.insync.replicas`, so records remain above the high watermark.
     NotReplicated,
+    /// The leader cannot load or write the state of the share partition.
     StateFails,
+    /// The leader cannot write to the share group's dead letter topic.
     DeadLetterFails,
+    /// The group's offset is above the high watermark.
     BeyondEnd,
+    /// The group is stalled at the last stable offset, where an open transaction begins.
     Transaction,
+    /// The group is stable, but no member has the partition.
     Unassigned,
+    /// The share partition has reached a limit on unfinished records, and delivers no further ones.
     QueueFull,
+    /// The share group delivers the records of a key in order, and a failed or slow record holds back later
+    /// ones.
     BlockedKey,
+    /// The offset has not moved for two minutes, despite lag.
     Stuck,
+    /// The waiting record is old, and it is not known yet whether the offset moves.
     Behind,
+    /// The group's offset is below the log start offset.
     RecordsLost,
+    /// The partition has a leader, but it has not described its log.
     SilentLeader,
+    /// The leader has not reported the share partition, so only its stored state is known.
     NotLoaded,
+    /// The partition has records, but the group has no offset there.
     NoOffset,
+    /// Neither the age of the waiting record nor the motion of the offset is known.
     AgeUnknown,
+    /// Records may be waiting, but the group has no members.
     NoMembers,
+    /// Failed records of the share partition wait for their next delivery attempt.
     BackOff,
+    /// The waiting record is not young, but the offset moves.
     Backlog,
+    /// The group has an offset in a topic that none of its members reads any more.
     LeftTopic,
 }
 
@@ -87,6 +120,8 @@ fn of_lag(group: &GroupLag, position: &Position<'_>, log: &ProbeResult) -> Optio
     let age = position.age();
     let motion = position.group_position.motion;
     let is_late = age.is_old() || (!age.is_exact && motion == OffsetMovement::Still);
+    // The broker does not know a consumer's isolation level, so `read_committed` is assumed. A share
+    // partition reports whether it waits for a transaction.
     let reads_committed = position
         .share_partition
         .is_none_or(|share_partition| share_partition.open_transaction_offset.is_some());
@@ -107,8 +142,10 @@ fn of_lag(group: &GroupLag, position: &Position<'_>, log: &ProbeResult) -> Optio
     })
 }
 
-/// Returns the cause that is specific to a share partition. A busy one often reaches its limits and has keys
-/// that wait, so these normally count as causes only if its start offset is stalled (`is_stalled`).
+/// Returns the cause that is specific to a share partition. A busy one often reaches its limits on unfinished
+/// records, and has records that wait for an earlier one with the same key, so both normally count as causes
+/// only if its start offset is stalled (`is_stalled`). They count at once if records that wait for a retry or
+/// a key have reached their limit while no member holds any record, or if the blocking record has failed.
 fn of_share_partition(share_partition: &SharePartitionReport, is_stalled: bool) -> Option<Cause> {
     let is_jammed =
         matches!(share_partition.full, Some(SharePartitionLimit::Waiting | SharePartitionLimit::Memory))

@@ -1,4 +1,12 @@
-//! The severity, the evidence and the remedy of each cause.
+//! The texts that tell an operator why a group is not keeping up in a partition.
+//!
+//! `cause.rs` determines the [`Cause`], and [`finding`] turns it into a [`Finding`], with one method for each
+//! cause. A finding has a severity, a short name that scripts may depend on, the evidence, a remedy, and
+//! sometimes a suggested action, which the console shows as a link and the terminal as a command.
+//!
+//! The waiting record is the first record that the group has not finished in the partition. The texts call a
+//! share group a queue, its records jobs, and its members workers. An open record was delivered and is not
+//! finished yet.
 
 use ottla_report::{
     GroupLag, RESEND_PREFIX, SharePartitionLimit, SharePartitionReport,
@@ -146,7 +154,9 @@ impl Evidence<'_> {
         let lost = number(self.log.start - self.position.group_position.offset);
         let evidence =
             format!("Up to {lost} records of {} were deleted before the group read them.", self.partition);
-        // Kafka Streams commits and then purges, and both can happen between two requests of the diagnosis.
+        // Kafka Streams deletes records right after it has committed their offsets. The diagnosis reads the
+        // group's offset before the log start offset, so a commit and a deletion between the two reads look
+        // like lost records.
         let keeps_up =
             self.position.group_position.motion == OffsetMovement::Moves && self.position.age().is_young();
         Finding::new(
@@ -174,7 +184,8 @@ impl Evidence<'_> {
                 OffsetMovement::Still => {
                     "Members with read_committed cannot pass it. Let its producer end it, or abort it."
                 }
-                // A new transaction can have old timestamps.
+                // The offset was not seen to stall, so only the timestamps suggest a problem. A new
+                // transaction can have old timestamps, so the remedy does not suggest an abort.
                 _ => "Members with read_committed cannot pass it. If it stays open, check its producer.",
             })
             .action(SuggestedAction::Transactions)

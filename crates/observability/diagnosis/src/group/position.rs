@@ -1,4 +1,9 @@
-//! The lag of a group in one partition, in records and in time.
+//! Computes the lag of a group in one partition, in records and in time, for the diagnosis of groups.
+//!
+//! The high watermark minus the committed offset overstates the lag, because it counts transaction markers,
+//! aborted records and deleted records. The diagnosis therefore asks the partition's leader for the first
+//! real record at or after the group's offset. This is the waiting record, and both the lag and its [`Age`]
+//! are measured from it.
 
 use std::fmt;
 
@@ -25,6 +30,8 @@ impl Age {
         Self { ms: self.ms.max(other.ms), is_exact: self.is_exact && other.is_exact }
     }
 
+    /// True if the age is known to be below [`LAG_THRESHOLD_MS`]. An inexact age can be neither young nor
+    /// old.
     pub(super) fn is_young(self) -> bool {
         self.is_exact && !self.is_old()
     }
@@ -75,7 +82,9 @@ impl Position<'_> {
         let log = self.log?;
         let first = self.group_position.offset.max(log.start);
         match log.next {
-            // A share group with `read_uncommitted` also receives aborted records.
+            // The leader has found only markers and aborted records. A share group with `read_uncommitted`
+            // also receives aborted records, so it still has a waiting record if any delivered one is
+            // unfinished.
             NextRecord::Nothing => {
                 self.share_partition.is_some_and(|share_partition| share_partition.open > 0).then_some(first)
             }

@@ -1,4 +1,15 @@
-//! Writes the offsets and the lag of groups, with as much detail as a limit of bytes allows.
+//! Writes the Prometheus metrics for the committed offsets and the lag of groups.
+//!
+//! With many groups and partitions, these lines would make the metrics page huge, so
+//! `ottla.metrics.groups.max.bytes` limits their size. [`choose`] gives each group the highest [`Detail`]
+//! that the scrape has requested and that still fits:
+//!
+//! - `Broker`: the group's total lag, which is always written.
+//! - `Topic`: also its number of members, and the sums of its offsets and lag in each topic.
+//! - `Partition`: also its offset and lag in each partition.
+//!
+//! The `kafka_consumergroup_*` metrics count all offsets after the committed one, as kafka_exporter does
+//! (`Lag::Offsets`), whereas `ottla_group_lag` leaves out deleted records (`Lag::Waiting`).
 
 use std::sync::Arc;
 

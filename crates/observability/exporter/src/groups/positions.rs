@@ -1,4 +1,12 @@
-//! Collects the offset and assignment of each group in each of its partitions, for the diagnosis.
+//! Provides the per-partition data with which the diagnosis explains why a group is behind.
+//!
+//! When the console or `ottla cluster status` runs a diagnosis, it requests a status report from each broker.
+//! `add_positions` then adds the positions of the groups that this broker coordinates. A position describes
+//! one partition: the group's committed offset, the leader, and whether a member is assigned to it.
+//! Partitions without a committed offset are included if the group reads their topic, so that the diagnosis
+//! also sees those that were never consumed.
+//!
+//! `with_unknown_lag` and `record_offsets` serve the periodic sampling in `history.rs`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,8 +25,9 @@ use super::{
 };
 use crate::{Broker, report::is_below_minimum};
 
-/// Maximum number of group positions in a report, which is divided among up to four brokers. Further groups
-/// are reported as unknown.
+/// Maximum number of positions in the reports of a cluster with up to four brokers. Each broker may report an
+/// equal share, but at least a quarter, or all of them if it reports a single group. Groups that do not fit
+/// are marked with `lacks_assignment`.
 const MAX_POSITIONS: usize = 100_000;
 
 impl Groups {
@@ -47,8 +56,10 @@ impl Groups {
                 reported.is_opaque = assignments::is_opaque(&group.listed);
                 reported.lacks_assignment = assignment.is_none();
                 let assignment = assignment.unwrap_or_default();
-                // A group only notices a new topic at its next heartbeat, and a share group always reports
-                // itself as stable.
+                // The members have no partitions yet, although their topics exist. The group can still call
+                // itself stable, because it notices a new topic only at the next heartbeat, and a share group
+                // always does. Reporting it as assigning prevents a false warning about members without
+                // partitions.
                 if assignment.is_due && reported.state == "Stable" {
                     reported.state = "Assigning".to_owned();
                 }

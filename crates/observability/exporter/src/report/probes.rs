@@ -1,4 +1,12 @@
-//! Answers the probes of the diagnosis, which ask for the next record at a group's offset and for its age.
+//! Answers the probes of the diagnosis, on the leader of a partition.
+//!
+//! A group's lag in offsets does not show whether real records are waiting, or for how long, because the
+//! offsets may be transaction markers or aborted records. The console and `ottla cluster status` therefore
+//! send probes, each with a topic, a partition and a group's offset. The leader responds with the log's
+//! offsets, and with the first record at or after the group's offset and its age.
+//!
+//! Finding that record reads the log, and one request can have thousands of probes. The record is therefore
+//! reported as unknown once the request has used up its time, or if the disk is stalled.
 
 use std::time::Duration;
 
@@ -28,7 +36,9 @@ pub(super) fn answer(
         let replica = replicas.by_name(&TopicPartition::new(topic.as_str(), *partition))?;
         let view = replica.view();
         let stalled = if is_below_minimum(&image, &replica) { view.log_end - view.high_watermark } else { 0 };
-        // A new leader does not know the high watermark yet (KIP-207).
+        // Until its high watermark reaches the start of its epoch, a new leader may report one that is too
+        // low (KIP-207). It answers anyway if the ISR is below its minimum and records are stuck above the
+        // high watermark, because the diagnosis must report that.
         if !view.is_leader || replica.is_offline() || (view.high_watermark < view.epoch_start && stalled == 0)
         {
             return None;

@@ -1,4 +1,13 @@
-//! Corrections for bodies that Kafka can read, but kafka-protocol's decoders cannot.
+//! Corrections for message bodies that Kafka can read, but the decoders of the `kafka-protocol` crate cannot.
+//!
+//! Ottla must accept whatever Kafka accepts, but cannot change those decoders. The guard, which checks each
+//! body before it is decoded, therefore records the differences in [`Corrections`], and the decoder then
+//! reads the body through [`Corrected`]. There are two kinds:
+//!
+//! - A null or a presence byte in an unusual encoding is overwritten in a copy of the body, because the usual
+//!   encoding has the same length.
+//! - A string that is not UTF-8 gets U+FFFD for its malformed parts, which can make it longer. It therefore
+//!   stays in the body, and the replacement is handed to the decoder when it reads at that position.
 
 use std::vec;
 

@@ -1,9 +1,20 @@
-//! Compares a follower's log with that of its leader (docs/adr/0024).
+//! Makes sure that a follower keeps only records that match its leader's log (docs/adr/0024).
 //!
-//! The leader detects divergence by checking the epoch of the follower's last record. If it has already
-//! deleted that offset, however, it accepts any older epoch, and the follower could keep records of a former
-//! leader, together with their producer and transaction state. A follower therefore tracks up to which offset
-//! its log is known to match, and discards the log if the leader could not compare the rest.
+//! Each Fetch contains the epoch of the follower's last record, from which the leader detects divergence. If
+//! the leader has already deleted that offset, however, it accepts any older epoch, and the follower could
+//! keep records of a former leader, together with their producer and transaction state.
+//!
+//! A follower therefore tracks in `matched_end` up to which offset its log is known to match. With each new
+//! leader, this falls back to the high watermark, and the leader's response decides what happens next:
+//!
+//! - The leader accepts the fetch offset: the whole log matches, unless the leader has deleted all of its
+//!   offsets and so could not compare it. In that case the follower discards the log.
+//! - The leader reports a diverging epoch: the follower truncates, and fetches again.
+//! - The offset is out of range: the follower truncates to the leader's log end, or starts an empty log at
+//!   the leader's log start.
+//!
+//! A replica that has lost records other than its newest ones *must resync*: it discards its log as soon as a
+//! leader responds, and replicates it again.
 
 use ottla_storage_core::EpochEnd;
 use ottla_types::{LeaderEpoch, Offset};
@@ -30,7 +41,7 @@ impl Partition {
 
     /// Handles a response in which the leader has accepted this follower's position.
     ///
-    /// An incomplete replica begins its resync only now, because the metadata can name a dead leader, and
+    /// A replica that must resync discards its log only now, because the metadata can name a dead leader, and
     /// only a response proves that the leader is alive. The log is also discarded if the leader could not
     /// compare it, because the leader has deleted all of its offsets.
     pub(super) fn on_leader_response(&mut self, leader_start: Offset, out: &mut Effects) {
@@ -64,7 +75,8 @@ impl Partition {
             ours.end_offset.min(leader_epoch_end.end_offset)
         };
         let log_start = self.position().log_start;
-        // Without a common record, the logs may also differ before the log start.
+        // A truncation of committed records back to the log start leaves no common record, so the logs may
+        // also have differed before the log start.
         let loses_all = agreed == log_start && (1..self.high_watermark).contains(&agreed);
         if agreed < log_start || loses_all {
             // An uncleanly elected leader still has records that this replica has deleted, so the replica

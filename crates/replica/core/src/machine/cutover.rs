@@ -1,9 +1,24 @@
-//! The abort markers that a leader writes during the cutover of a mirrored partition (docs/adr/0079).
+//! Decides which abort markers a leader writes when a mirrored partition becomes writable (docs/adr/0079).
 //!
-//! The cutover ends the mirroring and makes the partition writable. Before clients may write, the markers
-//! abort the transactions that the source cluster has left open, and reset the producers whose ids this
-//! cluster may have issued too. An election that loses records can also lose these markers, so each later
-//! leader checks for them and writes the missing ones again.
+//! A mirrored partition is a read-only copy of a partition in a source cluster, and the *cutover* ends the
+//! mirroring. The copied batches leave two problems in the producer state. Transactions that the source has
+//! left open would never end. And producer ids below a limit (*old ids*) may have been issued by both
+//! clusters, so that the batch of a local producer would be checked against the sequence numbers of a
+//! mirrored one.
+//!
+//! Before clients may write, the leader therefore appends the markers that
+//! [`Partition::next_cutover_markers`] returns:
+//!
+//! 1. One marker aborts each open transaction.
+//! 2. Each known producer with an old id gets markers that change its producer epoch, which clears its cached
+//!    batches. This also works on Kafka's brokers.
+//! 3. A *final marker*, with a reserved producer id, makes every Ottla replica forget all old ids. It is
+//!    needed because followers may know producers that this leader has expired.
+//!
+//! An election that loses records can also lose these markers. Each new leader therefore checks whether its
+//! log ends before them, or whether it still knows a producer that they would have reset. If so, it sets
+//! `unmarked_end` to the end of the mirrored batches, and refuses writes until it has appended the markers
+//! again. The check must allow for a *gap*, a range of lost records that an operator has accepted.
 
 use ottla_storage_core::{ProducerState, reset_marker_producer};
 use ottla_types::{FinishedCutover, MirrorState, Offset, ProducerEpoch, ProducerId};
@@ -22,10 +37,7 @@ impl Partition {
     /// `max_markers` producers. Call it until the list is empty. `None` unless this replica leads a partition
     /// whose mirror is stopping or has stopped.
     ///
-    /// The markers abort all open mirrored transactions. They also reset each producer with an id below
-    /// `old_id_limit`, because this cluster may have issued the same id. A special final marker resets all of
-    /// these ids at once on every replica, which is needed because followers may know producers that this
-    /// leader has expired. Kafka ignores that marker, so each known producer also gets markers with a
+    /// `old_id_limit` is the lowest producer id that cannot have been issued by both clusters.
     /// different producer epoch, which clear its cached batches.
     pub fn next_cutover_markers(
         &mut self,
@@ -89,6 +101,9 @@ impl Partition {
     /// Returns the offset after the last mirrored batch. If all mirrored batches are deleted, it returns the
     /// log start, but only if the markers there may have been lost. This cluster's producers before that
     /// offset are then treated like mirrored ones.
+    ///
+    /// `may_lack_tail` is true if the log may have lost its newest records, on disk or by an unclean
+    /// election.
     fn mirrored_end(&self, cutover: FinishedCutover, may_lack_tail: bool) -> Option<Offset> {
         let epochs = self.epochs.entries();
         let copied = epochs.partition_point(|(epoch, _)| *epoch < cutover.own_epoch);

@@ -1,4 +1,20 @@
-//! Inputs and outputs of a partition: events, effects and decisions.
+//! The inputs and outputs of `Partition`, the state machine of one replica.
+//!
+//! The state machine does no I/O. Its *driver*, the replica manager, reports each [`Event`] and performs the
+//! resulting [`Effects`] on the log. Before an append, the driver asks for a decision, which is [`Admitted`]
+//! or an [`AppendRefusal`].
+//!
+//! The messages use these terms:
+//!
+//! - A *remote prefix* describes the part of a log that is only in remote storage: its offsets, leader epochs
+//!   and producer state.
+//! - A *pending leader* is elected, but serves nothing until it has compared its log with remote storage.
+//! - A *loss* means that a replica lacks records that it had synced to disk. If an operator accepts the loss,
+//!   the log is *salvaged*: empty batches replace these records, beginning at the log's *gap*.
+//! - A *stray directory* keeps segments that are no longer part of the log, but may be the last copy of their
+//!   records.
+//! - A *scrub* verifies the checksums of a whole log.
+//! - A *mirror* copies a partition from another cluster, and keeps it read-only until the *cutover*.
 
 use ottla_storage_core::{EpochEnd, ProducerRefusal, ProducerTable, RemotePrefix};
 use ottla_types::{ErrorCode, FinishedCutover, LeaderEpoch, Millis, MirrorState, NodeId, Offset};
@@ -174,7 +190,7 @@ pub enum Role {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admitted {
     /// Append the batch with this base offset and leader epoch, then call
-    /// [`Partition::appended`](crate::Partition::appended).
+    /// [`Partition::on_appended`](crate::Partition::on_appended).
     Append {
         /// Offset of its first record.
         base_offset: Offset,

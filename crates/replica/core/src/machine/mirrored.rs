@@ -1,7 +1,20 @@
-//! The leader of a partition that is mirrored from another cluster (docs/adr/0079).
+//! The rules for the leader of a partition that is mirrored from another cluster (docs/adr/0079).
 //!
-//! Mirrored batches keep the leader epochs of the source cluster. The local leader's own epoch is higher, and
-//! never appears in the log while the partition is mirrored.
+//! A *mirror* fetches the partition from its *source* cluster, and appends the batches to the local leader
+//! with their original offsets. Local followers replicate as usual. The topic's `MirrorState` decides who may
+//! append:
+//!
+//! | State | Appends |
+//! |---|---|
+//! | `Starting` | only markers that end this cluster's open transactions, as the topic existed before |
+//! | `Mirroring` | only the mirror's batches |
+//! | `Paused` | none |
+//! | `Stopping` | only the abort markers of the *cutover*, which ends the mirroring |
+//! | `Stopped` | those of clients, once the cutover's markers are in the log |
+//!
+//! A mirroring leader differs from a normal one in two ways. Its batches keep the leader epochs of the
+//! source, so its own epoch, which is higher, never appears in the log. And it may have to truncate its log,
+//! like a follower, because the log must stay a prefix of the source's.
 
 use ottla_storage_core::{BatchInfo, EpochEnd, LeaderEpochs, Origin, TransactionEnd, reset_limit};
 use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset};
@@ -38,16 +51,18 @@ impl Partition {
         self.leader().is_some_and(|leader| leader.is_mirror)
     }
 
-    /// True if this leader must discard the records after a [gap](Self::gap), so that its log is a prefix of
-    /// the source's.
+    /// True if this leader must truncate its log at a [gap](Self::gap) of lost records, instead of keeping
+    /// the later records, so that the log is a prefix of the source's.
     pub(super) fn must_be_prefix(&self) -> bool {
         self.leads_mirror() || self.settings.mirror == Some(MirrorState::Stopping)
     }
 
-    /// True if the leader may have lost committed records and mirrored them again, with the same offsets and
-    /// epochs. A follower that still has them sees no divergence and truncates nothing, although other
-    /// in-sync replicas may lack them. It must therefore adopt a lower high watermark from its leader, as
+    /// True if this follower must adopt a high watermark from its leader even if it is lower than its own, as
     /// Kafka's followers always do.
+    ///
+    /// The leader of a mirrored partition may have lost committed records and mirrored them again, with the
+    /// same offsets and epochs. A follower that still has them sees no divergence and truncates nothing,
+    /// although other in-sync replicas may lack them, so that they are no longer committed.
     pub(super) fn may_be_mirrored_again(&self) -> bool {
         self.settings.mirror.is_some_and(|state| state != MirrorState::Stopped)
     }
@@ -122,6 +137,7 @@ impl Partition {
         if let (State::Leader(leader), Some(_)) = (&mut self.state, end)
             && reset_limit(batch.producer_id, batch.epoch).is_some()
         {
+            // This is the final marker of a cutover, so no further markers are needed.
             leader.unmarked_end = 0;
         }
         self.epochs.assign(epoch, batch.base_offset);
@@ -146,8 +162,10 @@ impl Partition {
         self.epochs.end_of(epoch, self.log_end)
     }
 
-    /// Removes the last epoch of a mirrored partition if that epoch has no batch, because it would hide the
-    /// lower epochs of batches that come from the source.
+    /// Removes the last leader epoch of a mirrored partition if that epoch has no batch, as after an election
+    /// before the mirroring began. The epochs of a log only increase, so it would keep the lower epochs of
+    /// the source's batches from being recorded. A truncation to the log end removes the epoch and no
+    /// records.
     pub(super) fn drop_unused_epoch(&self, out: &mut Effects) {
         if !self.settings.mirror.is_some_and(MirrorState::follows_source) || self.must_resync() {
             return;

@@ -1,8 +1,20 @@
 //! A pending leader: an elected replica whose log may be behind remote storage (docs/adr/0041).
 //!
-//! If such a replica served clients, a write would reuse the offsets of remote records, and a read would
-//! reset the position of its consumer. It therefore serves nothing until it has compared its log with remote
-//! storage. In the meantime, it is represented as a follower whose leader is its own broker.
+//! After a crash, an unclean election or a restore of old disks, remote storage can have records beyond the
+//! end of the elected log. If that replica served clients, a write would reuse the offsets of remote records,
+//! and a read would reset the position of its consumer. An election therefore takes these steps:
+//!
+//! 1. [`Partition::remote_check_reason`] decides whether a comparison with remote storage is needed.
+//! 2. If so, the replica becomes a pending leader, which serves nothing. It is represented as a follower
+//!    whose leader is its own broker.
+//! 3. Tiered storage compares a [`PendingLeaderLog`] with the remote segments. A log that is behind is
+//!    discarded and continues after them, or is restored from a backup. A log that has lost its oldest local
+//!    segments can get the remote records attached in front of it.
+//! 4. `Event::Lead` makes the replica the leader.
+//!
+//! A *remote prefix* describes the records that are only in remote storage: their offsets, leader epochs and
+//! producer state. A *loss* (`LogLoss`) means that the replica lacks records that it had synced to disk. A
+//! *salvaged* log is one that is used although records before its end are missing.
 
 use ottla_storage_core::{LeaderEpochs, Lineage, ProducerTable, RemotePrefix, recovery::LogLoss};
 use ottla_types::{LeaderEpoch, Offset};
@@ -27,8 +39,8 @@ pub struct PendingLeaderLog {
     pub lineage: Lineage,
     /// See [`Partition::is_incomplete`].
     pub is_incomplete: bool,
-    /// True if the replica has followed the last leader and was elected cleanly. It can then lack only
-    /// transaction markers.
+    /// True if the replica has caught up since it was opened, has no loss, and was elected cleanly. It can
+    /// then lack only transaction markers.
     pub is_current: bool,
     /// The former local log start, if the oldest local segments are lost.
     pub lost_start: Option<Offset>,
@@ -58,8 +70,8 @@ impl Partition {
         has_remote: bool,
         is_added: bool,
     ) -> Option<RemoteCheckReason> {
-        // The partition may have existed before the metadata was rolled back, and its objects would then
-        // still be in remote storage.
+        // Even a partition that was just added needs the check, because it may have existed before the
+        // controllers' metadata was rolled back, and its objects would then still be in remote storage.
         if has_remote {
             self.check_reason(term).or(is_added.then_some(RemoteCheckReason::Unchecked))
         } else {

@@ -1,13 +1,25 @@
 //! The state of a replica that has crashed or lost records, until it has caught up with a leader or is
 //! elected itself (docs/adr/0081).
 //!
-//! A log that lacks only its newest records is still a prefix of the partition, and simply continues to
-//! fetch. A log with any other [`LogLoss`] may have to be discarded and replicated again (a *resync*), which
-//! happens only after a leader has responded.
+//! At startup, storage compares each log with its checkpoint. If the log lacks records that it had synced to
+//! disk, the replica has a *loss* and is called *incomplete*. What a follower does then depends on the
+//! [`LogLoss`]:
 //!
-//! A *closed* log has files that contradict their checkpoint, and an empty log is used in their place. A
-//! *salvage* opens such a log anyway, with empty batches in place of the missing records. The *gap* is the
-//! first offset at which a salvaged log may differ from the other replicas.
+//! | Loss | State of the log | The follower |
+//! |---|---|---|
+//! | `End` | lacks only its newest records, so it is a prefix of the partition | fetches the rest |
+//! | `Start` | lacks only its oldest segments | resyncs, unless the leader lacks them too |
+//! | `Closed` | its files contradict the checkpoint, so an empty log is used instead | resyncs |
+//! | `Salvaged` | an operator has let empty batches replace the missing records | resyncs |
+//!
+//! To *resync* is to move the segments to a `-stray` directory and replicate the whole partition again. That
+//! begins only after a leader has responded, and turns the loss into `End`. The loss is cleared when the
+//! replica reaches the leader's high watermark.
+//!
+//! While the partition has no leader, the replica reports its log and its loss to the controller, which
+//! elects on that basis. An election clears the loss too. A salvaged log, however, may differ from the other
+//! replicas from its *gap* on, the first offset that it has lost, so it first gives all later batches its new
+//! leader epoch.
 
 use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{Millis, NO_LEADER, Offset};
@@ -56,7 +68,8 @@ impl Partition {
         self.gap().unwrap_or(self.log_end)
     }
 
-    /// Returns the position from which a follower fetches. A salvaged log counts as empty, like a closed one.
+    /// Returns the position from which a follower fetches. A salvaged log reports an empty position, as a
+    /// closed one does, because it must be replicated again from the beginning.
     pub fn position(&self) -> LogPosition {
         let must_resync = self.must_resync();
         if self.gap().is_some() {
@@ -125,8 +138,9 @@ impl Partition {
         self.loss = Some(Box::new(LogLoss::End));
         out.store_loss = true;
         if self.leader().is_some() && !self.leads_mirror() {
-            // The mirror is stopping, so nothing will be fetched again. The truncation has also removed the
-            // leader's epoch, which must begin again.
+            // This leader has truncated a mirrored partition at its gap while the mirror is stopping, so the
+            // lost records will not be fetched again, and the log counts as complete. The truncation has also
+            // removed the leader's epoch, which must begin again.
             self.begin_epoch(out);
             self.mark_caught_up(out);
         }

@@ -1,5 +1,19 @@
-//! Chooses the replicas from which a repair copies batches, and verifies that a replica can serve all its
-//! committed records before a corrupt one resyncs from it.
+//! Chooses and verifies the *sources* of a repair: the other replicas from which a replica with corrupt
+//! batches gets intact ones.
+//!
+//! A repair first tries to copy single batches. [`sources`] says which brokers to ask, and [`is_candidate`]
+//! whether the returned batch may be used.
+//!
+//! If that cannot work, the replica must *resync*: discard its log and replicate it again. It may have the
+//! last intact copy of other records, so it first makes sure that the source can serve all of its committed
+//! records. The caller sends a Fetch at [`SourceVerification::offset`] and passes the result to
+//! [`SourceVerification::on_response`], until that returns a verdict:
+//!
+//! - Reading begins at the corrupt replica's local log start. It moves back if the source has earlier records
+//!   on disk, and forward if the source has already deleted that offset.
+//! - The source is healthy once the reads have reached its high watermark.
+//! - It is unhealthy if a Fetch fails, or if its high watermark is *stale*, that is, possibly far below the
+//!   committed records, as after a restart or an election.
 
 use std::ops::Range;
 
@@ -58,7 +72,8 @@ pub struct SourceVerification {
     next: Offset,
     /// The lowest high watermark of the responses.
     end: Option<Offset>,
-    /// True if `next` was out of range. That error has no log start, so another Fetch must find it.
+    /// True if `next` was out of range. That error does not include the source's log start, so the next Fetch
+    /// asks for the corrupt replica's high watermark, only to learn the log start from the response.
     seeks_start: bool,
     /// The first offset that this verification has fetched.
     first: Option<Offset>,
@@ -84,7 +99,8 @@ impl SourceVerification {
             // The verification would stop at the stale high watermark, and miss later records of which the
             // corrupt replica may have the last intact copy.
             (Ok(SourceResponse { is_stale: true, .. }), _) => return Some(false),
-            // A follower may have learned a later log start from an earlier leader.
+            // This follower's log start may be behind the source's, so find out where the source's log
+            // begins.
             (Err(ErrorCode::OFFSET_OUT_OF_RANGE), false) => self.seeks_start = true,
             (Ok(response), true) if response.log_start > self.next => self.next = response.log_start,
             // These batches are not committed yet, so the source may lack records.
@@ -97,7 +113,8 @@ impl SourceVerification {
                 self.next = start;
                 self.first = Some(start);
             }
-            // The source is still waiting for remote storage.
+            // The offset is not on the source's disk, and the source has not downloaded it from remote
+            // storage yet.
             (Ok(SourceResponse { local_start, last: None, .. }), false) if Some(self.next) < local_start => {
                 return Some(false);
             }

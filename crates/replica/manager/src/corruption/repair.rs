@@ -1,7 +1,18 @@
-//! Repairs the corrupt replicas of one log directory, on its scrubber thread.
+//! Repairs the corrupt replicas of one log directory.
 //!
-//! A failed read or a scrub reports a suspect segment. If verifying that segment confirms the corruption, a
-//! [`Repair`] state machine decides the steps, and this module carries them out.
+//! The directory's scrubber thread, which verifies checksums in the background, calls [`Repairs::run`]. A
+//! repair has these steps:
+//!
+//! 1. A failed read or the scrubber reports a suspect segment. `inspect` verifies the whole segment, and
+//!    starts a repair if it confirms the corruption.
+//! 2. `advance` asks the replica's [`Repair`] state machine for the next step, and carries it out. The first
+//!    choice is to overwrite the corrupt batches with copies from other replicas or from remote storage.
+//! 3. If that is impossible, as in a compacted log, the replica verifies the leader's log and then *resyncs*:
+//!    it sets its own log aside and replicates the partition again.
+//! 4. Finally the producer state is rebuilt, if corrupt batches had to be skipped when it was last built.
+//!
+//! To give up leadership, and during a resync, the state machine asks for the replica to be *ineligible*: the
+//! broker reports it to the controller as offline, which removes it from the ISR and prevents its election.
 
 mod sources;
 
@@ -124,8 +135,9 @@ impl Repairs {
     fn advance(&self, replica: &Arc<Replica>, repair: &mut ReplicaRepair) -> Option<Millis> {
         let registry = &self.components.registry;
         while !self.is_stopped() {
-            // Update the eligibility before reading the image, so that no request to become eligible again is
-            // sent after the image on which the next step is based.
+            // Update the eligibility before reading the image. The state machine may discard the log because
+            // the image shows the replica as ineligible, so no request to become eligible again may be sent
+            // after that image was read.
             self.components.assignments.set_ineligible(
                 replica,
                 IneligibleReason::Repair,
@@ -170,7 +182,8 @@ impl Repairs {
                     repair.machine.on_source_verified(registry.clock.ticks(), node, is_healthy);
                 }
                 Step::Resync => self.begin_resync(replica, repair),
-                // Reads may have found more corruption in the meantime.
+                // Start over if reads have found more corruption in the meantime, or if the producer state
+                // still cannot be rebuilt.
                 Step::Done if !repair.corrupt_ranges.is_empty() || !replica.complete_producers() => {
                     repair.machine = Repair::default();
                     return Some(now.plus(PAUSE_MS));

@@ -1,8 +1,16 @@
-//! Supervises incomplete replicas until they have resynced from a leader (docs/adr/0081).
+//! Supervises replicas that have lost records, until they have replicated them again (docs/adr/0081).
 //!
-//! An incomplete replica lacks records that it had synced, and a resync replicates its log again. The replica
-//! stays out of the ISR and ineligible for leadership until it has caught up and synced its log. Its old log
-//! is deleted only after that, because the leader may turn out to lack some of its records.
+//! An *incomplete* replica (one with a *loss*) lacks records that it had synced to disk. If necessary it
+//! *resyncs*: it moves its segments to a `-stray` directory, called the *old log*, and fetches the whole
+//! partition from the leader. The fetchers do the copying. [`Resyncs::run`], which the scrubber thread of the
+//! log directory calls, does the rest:
+//!
+//! 1. It makes the replica *ineligible*: the broker reports it to the controller as offline, which keeps it
+//!    out of the ISR and prevents its election.
+//! 2. Once the replica has caught up, it syncs the log to disk and makes the replica eligible again.
+//! 3. When the metadata shows that the replica can be elected again, it deletes the old log, provided that
+//!    the new one has replaced all its records. Otherwise the old log is left to the operator, because it may
+//!    be their only copy.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -29,6 +37,7 @@ impl Resyncs {
     /// Does the work that is due. Returns the time in ms until the next call; `None` if no work is left.
     pub(crate) fn run(&mut self) -> Option<i64> {
         let Self { components, dir, old_logs } = self;
+        // The generation is 0 until the first metadata image has created the replicas.
         if components.registry.generation() == 0 || dir.is_offline() || dir.hangs() {
             return (!dir.is_offline()).then_some(CHECK_MS);
         }

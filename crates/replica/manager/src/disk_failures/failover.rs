@@ -1,8 +1,18 @@
 //! Hands the partitions of a hung or full disk over to other brokers, if these can serve them (ADR 0027).
 //!
-//! A replica does this by marking itself ineligible, which removes it from the ISR and moves its leadership.
-//! For a hung disk, the broker first checks that the disk of another in-sync replica, the witness, still
-//! works.
+//! The broker keeps sending heartbeats in both cases, so the controller would not move any leader by itself.
+//! A replica therefore marks itself *ineligible*: the broker reports it to the controller as offline, which
+//! removes it from the ISR and moves its leadership.
+//!
+//! While a disk hangs, the watchdog thread calls [`Failover::advance`] at each check:
+//!
+//! 1. It looks for a *witness*, an in-sync replica on another broker whose disk keeps working for a few
+//!    seconds. Without one, storage that all brokers share may be pausing, and moving leaders would not help.
+//! 2. It makes the replicas on the hung disk ineligible, if their partitions have other in-sync replicas.
+//! 3. Once the controller has confirmed that, or the broker has fenced itself because it is isolated, it
+//!    fails the writes that wait for these replicas, so that the producers retry at the new leaders.
+//!
+//! For a full disk, the directory's periodic space check calls [`follow_disk_space`].
 
 use ottla_types::{ErrorCode, Millis, NodeId};
 
@@ -11,9 +21,9 @@ use crate::{
     partition::IneligibleReason,
 };
 
-/// Time in ms for which the disk of another broker must work while this one hangs. It is longer than the
-/// probe interval, because brokers notice the start and the end of a shared storage pause up to one probe
-/// apart.
+/// Time in ms for which the disk of another broker must work while this one hangs. Each broker tests its disk
+/// with a small write at intervals, so two brokers can notice the start and the end of a shared storage pause
+/// up to one interval apart. This time is longer than that interval.
 const WITNESS_MS: i64 = 4_000;
 
 /// The progress of the failover from one hung disk.

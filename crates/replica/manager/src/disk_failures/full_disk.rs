@@ -2,9 +2,18 @@
 //! continue.
 //!
 //! Kafka takes a log directory with a full disk offline until the broker restarts. In Ottla the directory
-//! stays online, so that deletions can free space. Because deletions themselves write to the RocksDB store, a
-//! reserve file sets space aside for it. That file is removed when the disk is full, and created again when
-//! enough space is free.
+//! stays online, so that deletions can free space. Deletions themselves must write to the directory's RocksDB
+//! store, so a *reserve* file sets space aside for that.
+//!
+//! The directory's upkeep thread calls [`check`] about once a second, which moves between these states:
+//!
+//! 1. Normally the reserve file exists, and all appends are accepted.
+//! 2. When a write fails for lack of space, or less than a quarter of the reserve's size is free, the reserve
+//!    file is removed. Only *internal* appends, those of coordinators and followers, are still accepted.
+//! 3. While the free space, including the former reserve, is below half of the reserve's size, no appends are
+//!    accepted.
+//! 4. Once three times the reserve's size is free, and inodes are available, the reserve file is created
+//!    again and all appends are accepted.
 
 use std::{
     collections::HashMap,
@@ -22,8 +31,8 @@ const LARGEST: usize = 5;
 /// The limit is above 0, because a failed write and the removal of the reserve free a few inodes.
 const FEW_INODES: u64 = 16;
 
-/// Decides which appends to accept. `free` is the disk's free space in bytes, and `reserve` the reserve's
-/// size. `reserved` is true while the reserve is filled.
+/// Decides which appends to accept. `accepts_all` is true if all are accepted so far, and `reserved` while
+/// the reserve file exists. `free` is the disk's free space in bytes, and `reserve` the reserve's size.
 fn decide(accepts_all: bool, reserved: bool, free: u64, reserve: u64, lacks_inodes: bool) -> AllowedAppends {
     // Recovering takes much more free space than staying in service, as the reserve must be filled again.
     let enough = if reserved { reserve / 4 } else { 3 * reserve };

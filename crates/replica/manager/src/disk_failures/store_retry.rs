@@ -1,9 +1,15 @@
-//! Retries storing the loss state of replicas (whether they lack records that they had synced) after the
-//! RocksDB store has temporarily refused it, as on a full disk (docs/adr/0024).
+//! Repeats the writes that a new leader must make after its election, if a full disk or another transient
+//! error has refused them (docs/adr/0024).
 //!
-//! An elected replica leads even if that write has failed, because only a leader can delete records and
-//! thereby free space. Later elections rely on the stored state, however, so the leader commits nothing until
-//! the upkeep thread has stored it. The abort markers of a mirror's cutover are retried in the same way.
+//! A replica that lacks records that it had synced to disk has a *loss*, which is recorded in the log
+//! directory's RocksDB store. Its election clears the loss. The replica leads even if that change cannot be
+//! stored, because only a leader can delete records and thereby free space. After a restart, however, the
+//! stale entry would mark the log as incomplete in later elections, so a leader with followers commits
+//! nothing until the change is on disk.
+//!
+//! A failed write sets the directory's `store_retry` flag, and the directory's upkeep thread calls [`retry`]
+//! at each run. The same flag covers the abort markers that the leader of a formerly mirrored partition must
+//! write before it accepts records from clients.
 
 use crate::{log_dirs::Dir, partition::loss, registry::ReplicaRegistry};
 
@@ -25,7 +31,8 @@ pub(crate) fn retry(dir: &Dir, registry: &ReplicaRegistry) {
         Ok(()) => registry.each_in(dir, |replica| {
             dir.store_retry.retry_unless(replica.persist_loss_flag() && replica.restore_cutover_markers())
         }),
-        // Reporting the full disk would wake this thread again at once, and cause a busy loop.
+        // The flag is set again, so the next run retries. Passing a full disk to `dir.fail` would wake this
+        // thread at once, and cause a busy loop.
         Err(error) if error.is_temporary() => {}
         Err(error) => dir.fail(&error),
     }

@@ -1,8 +1,20 @@
 //! The watchdog thread, which detects hung disks and takes the replicas of failed log directories out of
 //! service.
 //!
-//! It never waits for a disk or for a partition's lock, so it keeps running when other threads are blocked on
-//! a hung disk.
+//! A thread that calls a hung disk does not return, so it cannot report the problem. The watchdog never waits
+//! for a disk or for a partition's lock. Once or twice a second, it checks how long the running operations of
+//! each directory have taken, and has a *probe*, a small write and sync, started on another thread if one is
+//! due. It then reacts to the state of the disk:
+//!
+//! - `Stalled`: a write is slow. Replica fetchers that are blocked on the disk are replaced.
+//! - `Hung`: an operation has exceeded the hang timeout. The watchdog wakes the requests that wait for the
+//!   directory's replicas, and at later checks lets `Failover` move their leadership to other brokers.
+//! - `Recovering`: the disk responds again. The watchdog wakes the directory's upkeep thread, which puts the
+//!   replicas back into service.
+//!
+//! A directory *fails*, and stays offline, when another thread reports an I/O error for it. That wakes the
+//! watchdog, which calls [`handle_failed_dirs`]. After a hang or a failure, it increments the registry's
+//! *generation*, a counter that makes fetch sessions check all their partitions again.
 
 use std::{
     io,

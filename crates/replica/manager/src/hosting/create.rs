@@ -1,6 +1,20 @@
-//! Creates replicas, either from the logs that were found at startup or with new logs.
+//! Creates a replica when a metadata image assigns its partition to this broker.
 //!
-//! Logs that turn out not to belong on this broker are renamed to stray directories instead of being deleted.
+//! `Hosting::create` takes these steps:
+//!
+//! 1. It finds the log. That is the one that was loaded at startup, if its topic id matches. If there is
+//!    none, it is a *future log*, the copy that an interrupted move between log directories has left.
+//!    Otherwise an empty log is created.
+//! 2. It determines whether the replica has a *loss*, that is, lacks records that it had synced to disk.
+//!    Storage detects missing segments itself. This module adds the cases in which a whole log or log
+//!    directory has disappeared, so that the empty replacement is not mistaken for a complete log.
+//! 3. It builds the `Replica`. Depending on its loss, the replica starts as *ineligible*: it is reported to
+//!    the controller with the placeholder directory `INELIGIBLE`, which keeps it out of the ISR and prevents
+//!    its election.
+//! 4. It continues an unfinished move to another log directory.
+//!
+//! Logs that turn out not to belong on this broker may have the only copy of their records, so they are not
+//! deleted. They are renamed to *stray* directories, which are left to the operator.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -50,9 +64,9 @@ impl Hosting {
             Some((dir, loaded)) => claim(&dir, loaded, topic)?.map(|loaded| (dir, loaded)),
             None => self.claim_future(&name, topic.id, assigned_dir),
         };
-        // For an ineligible replica, the metadata has a placeholder instead of the log's directory. That
-        // alone is no sign of a loss, except if the log is missing at startup, because it may have been on a
-        // disk that is gone.
+        // `loss_of` suspects a loss if the metadata assigns a directory that this broker does not have. For
+        // an ineligible replica, however, that directory is only the placeholder. It is then no sign of a
+        // loss, unless the log is missing at startup, because it may have been on a disk that is gone.
         let is_explained =
             assigned_dir == directory::INELIGIBLE && (loaded.is_some() || !self.is_first_image);
         let (dir, LoadedLog { mut log, producers }) = match loaded {
@@ -62,7 +76,8 @@ impl Hosting {
         log.update_config(log_config(settings, number));
         let loss = self.loss_of(&name, &log, if is_explained { directory::UNASSIGNED } else { assigned_dir });
         dir.fail_on_error(log.set_loss(loss));
-        // A log that an election has just salvaged is counted already.
+        // Count the loss for the metric, unless the replica is being recreated after `salvage_if_elected`, in
+        // which case it was counted at startup.
         self.losses.add(loss.is_some_and(|loss| self.is_first_image || loss == LogLoss::End).into());
         let future = self.take_future(&dir, &log);
         let partition = Partition::new(
@@ -87,7 +102,8 @@ impl Hosting {
         replica.store_aborted();
         if replica.syncs_at_once() || assigned.adding_replicas_catching_up().any(|node| node == registry.node)
         {
-            // The last process may have been killed between a write and its sync.
+            // The last process may have been killed between a write and its sync. These replicas must not
+            // report records that are not on disk, so sync them now.
             replica.with(|state| state.log.as_mut().and_then(|log| replica.on_disk(|| log.flush())));
         }
         replica.drop_remote_if_switched_off(false);
@@ -97,11 +113,12 @@ impl Hosting {
         Some(replica)
     }
 
-    /// Salvages a closed log (one whose files contradict its checkpoint) that has been elected, and retires
-    /// its replica so that it is created again. Returns false if the replica stays.
+    /// Salvages the log of an elected replica if that log is closed, and retires the replica so that it is
+    /// created again from the result. Returns false if the replica stays.
     ///
-    /// The replica has marked itself ineligible, so only an unclean election can have chosen it, which counts
-    /// as the operator's consent to losing records.
+    /// A log is *closed* if its files contradict its checkpoint, and a *salvage* opens it without the missing
+    /// records. The replica has marked itself ineligible, so only an unclean election can have chosen it,
+    /// which counts as the operator's consent to losing records.
     pub(super) fn salvage_if_elected(&mut self, replica: &Replica, assigned: &Assigned) -> bool {
         let node = self.components.registry.node;
         let is_elected =

@@ -1,4 +1,10 @@
-//! Makes elected replicas leaders, either at once or after they have compared their logs with remote storage.
+//! Makes a replica the leader when a metadata image shows that it is elected.
+//!
+//! After a crash, an unclean election or a restore of old disks, remote storage (tiered segments or a backup)
+//! can have records beyond the end of the local log, whose offsets a new leader would reuse. If that is
+//! possible, the replica first becomes a *pending leader*, which serves nothing. The tiered storage manager
+//! picks it up, compares its log with remote storage, and then calls `activate_pending_leader`. All other
+//! replicas lead at once.
 
 use std::sync::Arc;
 
@@ -10,6 +16,8 @@ use super::Hosting;
 use crate::{PendingLeader, Replica};
 
 impl Hosting {
+    /// Collects what a leader needs to know from the metadata: its epochs, the replicas, the ISR and the
+    /// settings.
     pub(super) fn term(&self, replica: &Replica, assigned: &Assigned, settings: &TopicConfig) -> LeaderTerm {
         LeaderTerm::of(
             assigned,
@@ -66,8 +74,12 @@ impl Hosting {
         self.report_changes();
     }
 
-    /// Makes a replica the leader, stores the state of its election, and requests a scrub if a reassignment
-    /// needs one.
+    /// Makes a replica the leader, and starts the work that follows an election.
+    ///
+    /// If the replica had lost records, it stores that the election has cleared this state. If the partition
+    /// was once mirrored, it rewrites any lost abort markers from the end of the mirroring. Both writes are
+    /// retried if they fail. If a reassignment is about to remove other replicas, it requests a scrub, which
+    /// verifies the checksums of this log first.
     fn lead(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
         let awaits_scrub = term.awaits_scrub;
         if replica.on(Event::Lead(term)) {

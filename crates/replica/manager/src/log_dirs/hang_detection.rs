@@ -1,9 +1,18 @@
 //! Detects disks that stall or hang (docs/adr/0027).
 //!
 //! A call to a hung disk does not return, so the caller cannot report the problem itself. Instead, callers
-//! count their running writes and syncs in a [`DiskActivity`], and the watchdog thread polls it to estimate
-//! the age of the oldest one. Reads can be slow on a healthy disk, so they only mark the disk as in use.
-//! While it is in use, the watchdog also has a small probe written and synced at intervals, and times that.
+//! count their running writes and syncs in the log directory's [`DiskActivity`], and the watchdog thread
+//! polls it with a [`HangDetector`] to estimate the age of the oldest one. Reads can be slow on a healthy
+//! disk, so they only mark the disk as in use. While it is in use, the watchdog regularly requests a *probe*,
+//! a small write and sync on a separate thread, and times that.
+//!
+//! The [`DiskState`] changes as follows:
+//!
+//! - It is `Stalled` instead of `Healthy` while a write or sync has been running for a second or more.
+//! - It becomes `Hung` when a write, a sync or a probe exceeds the hang timeout.
+//! - `Hung` becomes `Recovering` when those operations have finished.
+//! - `Recovering` becomes `Healthy` when the directory's upkeep thread has applied the metadata changes that
+//!   its replicas have missed. That step is outside this module.
 
 use std::{
     sync::{
@@ -46,9 +55,12 @@ pub enum DiskState {
 #[derive(Default)]
 pub(crate) struct DiskActivity {
     state: AtomicU8,
-    /// Running operations, counted in two generations. New ones count in the element at index `generation`.
-    /// The watchdog switches `generation` whenever the other element is 0, so the time since the last switch
-    /// approximates the age of the oldest operation.
+    /// Two counters of running operations, which reveal the age of the oldest one without a timestamp for
+    /// each.
+    ///
+    /// New operations count in the element at index `generation`, so the other element can only fall.
+    /// Whenever the watchdog finds that one at 0, it switches `generation`. If it cannot switch, an operation
+    /// has been running at least since the last switch.
     running: [AtomicUsize; 2],
     generation: AtomicUsize,
     /// True if an operation has begun since the last probe.

@@ -1,5 +1,21 @@
-//! Appends by producers and coordinators. An append validates the batch, locks the partition, asks the core
-//! whether to admit the batch, writes it, and publishes the new offsets.
+//! Appends the batches of producers and coordinators to the leader's log.
+//!
+//! An append has these steps:
+//!
+//! 1. Validate the batch, without a lock. The caller can supply an *inspector*, which also checks each record
+//!    against the topic's schemas.
+//! 2. Lock the replica, and ask the core (`Partition`, the replication logic without I/O) whether to admit
+//!    the batch. The core checks leadership, `min.insync.replicas` and the producer's sequence numbers, and
+//!    recognizes duplicates.
+//! 3. Write the batch, unless it is a duplicate. The state lock is released during the write, so that readers
+//!    can proceed.
+//! 4. Report the append to the core, and publish the new offsets to readers.
+//! 5. Sync (fsync) the log if the topic requires it, and return a [`PendingAck`], which the caller awaits
+//!    before it responds.
+//!
+//! With acks=all, the acknowledgement waits for the in-sync replicas. Unlike in Kafka, it may also wait for a
+//! local sync, depending on `ottla.acks.all.fsync`: by default only if this broker is alone in the ISR,
+//! because its disk then holds the only copy.
 //!
 //! The child modules are the other writers of a log: `transactions` writes commit and abort markers,
 //! `follower` the batches fetched from the leader, and `mirror` those copied from another cluster.
@@ -68,9 +84,9 @@ impl AppendOptions<'_> {
 
 /// A buffer that contains the records of one request.
 ///
-/// The tail cache keeps the whole buffer in memory as long as it caches any of its records, so it must count
-/// the buffer's size, but only once per log directory. Create one `FrameRef` per request, and use it for all
-/// partitions of that request.
+/// Each log directory keeps recently appended batches in memory (the tail cache), as slices of this buffer. A
+/// single slice keeps the whole buffer allocated, so the cache must count the buffer's size, but only once
+/// per log directory. Create one `FrameRef` per request, and use it for all partitions of that request.
 #[derive(Debug)]
 pub struct FrameRef {
     bytes: usize,
@@ -249,8 +265,9 @@ impl Replica {
         if self.is_offline() {
             return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));
         }
-        // Tiered storage must be able to record an upload even on a full disk, because only then can it
-        // delete the local segment.
+        // Producers are refused earlier than internal writers when the disk fills up. Writes to
+        // `__remote_log_metadata` count as internal, because a local segment can be deleted only after its
+        // upload has been recorded there.
         let is_internal = !options.origin.is_client() || self.is_remote_log_metadata();
         if !self.location().dir.space().accepts(is_internal) {
             return Err(disk_full(&self.location().dir));
@@ -281,7 +298,9 @@ impl Replica {
                     Self::with_state_unlocked(state, write)
                         .unwrap_or_else(|| Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER)))?;
                     if self.syncs_at_once() {
-                        // Readers must not see the record before this sync. A failure is reported below.
+                        // Sync before the new offsets are published, so that readers never see an unsynced
+                        // record. If this fails, the second `sync_if_due` below tries again and reports the
+                        // error.
                         state.needs_sync = true;
                         let _ = self.sync_if_due(state, &settings, 0, now);
                     }
@@ -304,7 +323,7 @@ impl Replica {
                     (timestamp.0, Default::default(), 0)
                 }
             };
-            // A duplicate may be the retry of a batch whose sync has failed.
+            // This also runs for a duplicate, which may be the retry of a batch whose sync has failed.
             let synced = self.sync_if_due(state, &settings, new_records, now);
             let end = batch_info.last_offset + 1;
             if options.acks != -1 {
@@ -317,14 +336,17 @@ impl Replica {
                 log_start: state.partition.log_start(),
                 pending_ack: match options.acks {
                     _ if synced.is_none() => PendingAck::failed(ErrorCode::KAFKA_STORAGE_ERROR),
-                    // The producer must retry this duplicate until all in-sync replicas have synced it.
+                    // This duplicate is below the high watermark, but an in-sync follower has not fetched
+                    // past it from this leader. That follower may be the previous leader, which may not have
+                    // synced the batch, so the producer must retry.
                     -1 if self.location().dir.acks_all_fsync == AcksAllFsync::Always
                         && state.partition.is_unconfirmed(end) =>
                     {
                         PendingAck::failed(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)
                     }
                     -1 => self.pending_ack(state, end),
-                    // Another broker may have become the leader while the write hung.
+                    // The disk hung during the write, and the replica has left the ISR because of that, so
+                    // another broker may be the leader by now.
                     _ if self.is_ineligible_for(IneligibleReason::Hang) => {
                         PendingAck::failed(ErrorCode::KAFKA_STORAGE_ERROR)
                     }
@@ -361,7 +383,8 @@ impl Replica {
         self.with_unless(DiskState::Hung, pending_ack).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
-    /// Calls [`ottla_replica_core::Partition::commits_alone`]. False if the disk hangs.
+    /// True if this broker leads in `epoch` and commits records without any other replica, so that only an
+    /// unclean election can choose another leader. False if the disk hangs.
     pub fn commits_alone(&self, epoch: LeaderEpoch) -> bool {
         self.with_unless(DiskState::Hung, |state| state.partition.commits_alone(epoch)).unwrap_or(false)
     }
@@ -496,9 +519,11 @@ impl Replica {
         Err(refusal)
     }
 
-    /// Validates a batch. Timestamps are also accepted if they fit the machine's uncorrected clock. After a
-    /// suspend, that clock is right before other nodes have confirmed its jump, and clients do not retry
-    /// `INVALID_TIMESTAMP`.
+    /// Validates a batch against the node's clock `wall`, which ignores a jump of the system clock until
+    /// other nodes have confirmed it.
+    ///
+    /// A timestamp that is too far ahead is checked again against the system clock. After a suspend, the jump
+    /// is real and the producer's timestamps are right, and clients do not retry `INVALID_TIMESTAMP`.
     fn validate(
         &self,
         records: &Bytes,
@@ -599,6 +624,7 @@ fn validate_batch(
     {
         return LONG_CHECKS.run(|| pass(&rules, true));
     }
+    // The uncompressed size is not known in advance, so try on this thread with a low limit first.
     match pass(&ProduceRules { max_uncompressed_bytes: expected, ..rules }, false) {
         Err(refusal) if refusal.code == ErrorCode::MESSAGE_TOO_LARGE => {
             LONG_CHECKS.run(|| pass(&rules, true))

@@ -1,5 +1,21 @@
-//! Drives the partition's core: passes events to it, applies the resulting effects to the log, and publishes
-//! the new offsets in the replica's view ([`PartitionView`]).
+//! Connects a replica's state machine to its log and its readers.
+//!
+//! The state machine ([`Partition`], the core) decides about leadership, the ISR and truncation, but does no
+//! I/O. Metadata changes, follower fetches and the controller's responses reach it as an [`Event`]. Each
+//! event is handled in four steps, the first three under the replica's lock:
+//!
+//! 1. The core handles the event, and describes the necessary work in [`Effects`].
+//! 2. `perform` makes the changes to the log, through [`DiskLog`], and reports the successful ones to the
+//!    core.
+//! 3. `publish` replaces the view ([`PartitionView`]), the copy of the offsets and the leader that requests
+//!    read, and completes the acks=all writes that the high watermark has passed.
+//! 4. `wake` notifies the waiting Fetch requests.
+//!
+//! Several changes concern a replica that has lost records which it had on disk. It carries a persistent
+//! *data loss flag* until it has caught up or is elected. If its log is no longer a prefix of the partition,
+//! it may have to *resync*: its segments are moved to a `-stray` directory, and the log is replicated again.
+//! A *salvaged* log is one whose missing records were replaced by empty batches so that it can be used, and
+//! its *gap* is the first offset at which it may differ from the other replicas.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -114,7 +130,7 @@ impl Replica {
         state.partition.perform(&mut log, effects);
         if !log.is_loss_stored {
             state.partition.await_store();
-            // Schedule another attempt to write the data loss flag.
+            // The data loss flag could not be written, so have the log directory try again later.
             self.location().dir.store_retry.retry_unless(false);
         }
     }
@@ -155,8 +171,8 @@ impl Replica {
             pending.set_replicated();
             let location = self.location();
             if state.partition.needs_local_sync() && location.dir.acks_all_fsync == AcksAllFsync::Alone {
-                // The followers have left since the append, or may leave. So this broker must sync the
-                // records.
+                // The followers have left the ISR since the append, or may be about to. This broker may then
+                // hold the only copy, so it syncs the records before they are acknowledged.
                 location.dir.syncer.sync(Arc::clone(&location.reader), end, pending);
             } else {
                 pending.step();
@@ -165,7 +181,8 @@ impl Replica {
     }
 }
 
-/// Lets the core change the log of a locked replica, and keeps its future log in step.
+/// Lets the core change the log of a locked replica. If the log is being moved to another directory
+/// (KIP-113), truncations are applied to the copy there (`future`) too.
 struct DiskLog<'a> {
     replica: &'a Replica,
     log: &'a mut Log,
@@ -203,6 +220,8 @@ impl ReplicaLog for DiskLog<'_> {
         None
     }
 
+    /// Gives the batches after the gap of a salvaged log this leader's epoch, so that followers which still
+    /// have the lost records notice that their logs diverge.
     fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Option<()> {
         let name = &self.replica.name;
         let done =
@@ -219,8 +238,9 @@ impl ReplicaLog for DiskLog<'_> {
         let before = partition.log_end();
         let high_watermark = partition.high_watermark();
         if partition.gap().is_some() && end < before {
-            // A salvaged log has a gap where the salvage discarded offsets. Only a mirror truncates such a
-            // log, and the records are preserved because its source may have deleted them.
+            // The leader of a mirrored partition truncates a salvaged log at its gap, and fetches the rest
+            // from the source cluster again. Keep a copy of the removed records, because the source may have
+            // deleted them.
             let dir = &self.replica.location().dir;
             let kept = dir.activity.run_long(|| self.log.keep_segments(end..Offset::MAX));
             let path = kept.inspect_err(|error| self.replica.handle_storage_error(error)).ok()?;
@@ -274,8 +294,8 @@ impl ReplicaLog for DiskLog<'_> {
 
     fn advance_start(&mut self, partition: &Partition, to: Offset) -> Option<()> {
         let producers = producer_state::snapshot_before(partition, to);
-        // In this topic, later snapshot records supersede the deleted ones. Sync them first, so that a power
-        // failure cannot keep the new log start offset but lose the snapshots.
+        // Records of `__share_group_state` are deleted once later snapshot records supersede them. Sync those
+        // first, so that a power failure cannot keep the new log start offset but lose the snapshots.
         if &*self.replica.name.topic == SHARE_STATE_TOPIC {
             self.replica.on_disk(|| self.log.flush())?;
         }

@@ -1,10 +1,18 @@
 //! Lists the changed replicas of each fetch session, so that a Fetch reads only those (docs/adr/0055).
 //!
-//! A session may hold thousands of partitions, few of which change between two requests. A request therefore
-//! subscribes the session's [`SessionChanges`] to each replica that it reads, and the replica reports there
-//! whenever it has published a new view (its offsets and leader). Once a replica has reported new records and
-//! no request is waiting anymore, it drops the subscription, so an append costs nothing for sessions that
-//! have not read the previous one.
+//! A fetch session (KIP-227) may hold thousands of partitions, few of which change between two requests. Each
+//! session therefore owns a [`SessionChanges`], in which each of its partitions has a numbered slot, and each
+//! replica has [`SessionSubscribers`], the sessions that it reports to. A request uses them as follows:
+//!
+//! 1. [`SessionChanges::take`] returns the slots that have changed, and a [`ChangeCursor`] for this moment.
+//! 2. The request subscribes to each of these replicas ([`Replica::subscribe`]), and then reads it.
+//! 3. If there are too few records, [`SessionChanges::watch`] registers a long poll. The cursor reveals an
+//!    append that happened since step 1, in which case the request starts over instead of waiting.
+//! 4. Whenever a replica has published a new view (its offsets and leader), it marks its slot as changed in
+//!    each subscribed session, and reports new records to the long polls.
+//!
+//! Once a replica has reported new records and no request is waiting anymore, it drops the subscription. The
+//! slot is already marked, so further appends cost nothing until the session has read the replica again.
 //!
 //! Changes to ISRs, brokers and log directories do not show in a view. They increase
 //! [`ReplicaManager::generation`] instead, which makes each session read all its partitions once.
@@ -44,7 +52,7 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Slot {
-    /// The replica whose [`SessionSubscribers`] have this slot.
+    /// The replica that is subscribed for this slot; empty if there is none.
     reporter: Weak<Replica>,
     is_changed: bool,
 }

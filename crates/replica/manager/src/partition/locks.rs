@@ -2,8 +2,11 @@
 //!
 //! Readers should not have to wait while an append blocks on the disk, so a replica has a writer lock
 //! (`writer_lock`) in addition to its state lock (`state`). Every change takes the writer lock first and then
-//! the state lock. An append releases the state lock during its disk I/O, but keeps the writer lock so that
-//! no other change can interleave. Readers take only the state lock.
+//! the state lock (`with`). An append releases the state lock during its disk I/O, but keeps the writer lock
+//! so that no other change can interleave. Readers take only the state lock (`peek`).
+//!
+//! If a disk stops responding, the holder of a lock may never release it. A watchdog detects this and sets
+//! the [`DiskState`] of the log directory, and the `_unless` methods then stop waiting.
 
 use ottla_net::{blocking, disk_writers};
 use ottla_storage::Log;
@@ -77,8 +80,9 @@ impl Replica {
         blocking::lock_unless(&self.state, || self.has_reached(disk_state)).map(|owned| f(&owned))
     }
 
-    /// Fails the requests that wait for other replicas, unless the state is locked. The task that holds the
-    /// writer lock is blocked and cannot respond, so its connection is closed.
+    /// Makes the producers of a hung replica retry at another broker. Fails the requests that wait for other
+    /// replicas, unless the state is locked. The task that holds the writer lock is blocked on the disk and
+    /// cannot respond, so its connection is closed, which [`disk_writers`] finds by the replica's address.
     pub(crate) fn release_writers(&self, code: ErrorCode) {
         if let Some(mut state) = self.state.try_lock() {
             state.fail_waiting(code);

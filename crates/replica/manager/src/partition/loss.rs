@@ -1,5 +1,13 @@
-//! Persists the data loss flag of a replica, which says that it has lost records and not yet recovered them
-//! (docs/adr/0024).
+//! Persists the data loss flag of a replica (docs/adr/0024).
+//!
+//! The flag says that the replica lacks records which it once had on disk, for example because segment files
+//! were deleted. It is kept in the log directory's RocksDB store so that it survives a restart, and is
+//! cleared when the replica has caught up with a leader or is elected itself.
+//!
+//! If a new leader committed records while the old flag was still on disk, a restart would treat its log as
+//! incomplete. A leader with followers therefore holds back its high watermark (`Partition::awaits_store`)
+//! until [`Replica::persist_loss_flag`] has succeeded. That method is called after the election, and again
+//! later if the write has failed, as on a full disk.
 
 use ottla_replica_core::Effects;
 use ottla_storage::StorageError;
@@ -7,8 +15,9 @@ use ottla_storage::StorageError;
 use super::{Replica, ReplicaState};
 
 impl Replica {
-    /// Writes and syncs the data loss flag if the partition is waiting for that, which allows a leader to
-    /// commit. If the result is false, the caller must schedule a retry, which also handles the error.
+    /// Writes and syncs the current value of the flag, if the partition is waiting for that. Returns false if
+    /// the write fails. The caller must then schedule a retry (`store_retry`), which also handles the storage
+    /// error.
     pub(crate) fn persist_loss_flag(&self) -> bool {
         let wakeup = self.with(|state| {
             let mut effects = Effects::default();

@@ -1,6 +1,18 @@
-//! Keeps the cost of a replica's producer state from growing with the log. Older aborted transactions move
-//! from memory to the RocksDB store, and a large producer snapshot is rewritten only after the log has grown
-//! by a multiple of its size.
+//! Stores and rebuilds a replica's producer state, and finds aborted transactions for `read_committed`.
+//!
+//! Kafka keeps this data in `.snapshot` and `.txnindex` files. Ottla keeps it in memory, and saves it in the
+//! log directory's RocksDB store at each periodic checkpoint ([`Replica::checkpoint_producers`]). Two rules
+//! keep the cost from growing with the log:
+//!
+//! - Only the newest aborted transactions stay in memory, and older ones move to the RocksDB store. A query
+//!   ([`Replica::aborted`]) combines both parts, which are divided at the offset `aborted_end`.
+//! - A large snapshot of the producer state is rewritten only after the log has grown by a multiple of its
+//!   size.
+//!
+//! After a truncation, the state is rebuilt from the last snapshot and the later batches
+//! ([`Replica::replay`]). If some of them are corrupt, the result is *incomplete*: it may lack producers or
+//! abort markers, so it is never saved. It is rebuilt again once the batches have been repaired from another
+//! replica.
 
 mod memory;
 
@@ -50,8 +62,8 @@ impl ReplicaState {
         }
     }
 
-    /// Writes the next chunk of older aborted transactions to the RocksDB store. Returns true if there may be
-    /// more.
+    /// Writes the next chunk of older aborted transactions to the RocksDB store, and returns true if there
+    /// may be more. Once the store has all of them, removes them from memory.
     fn store_aborted(&mut self) -> Result<bool, StorageError> {
         let (Some(log), Some(producers)) = (&mut self.log, self.partition.producers_mut()) else {
             return Ok(false);

@@ -82,7 +82,8 @@ pub struct ReadResult {
     /// Set if the reader's log diverges from this log after the given epoch and offset. There are no records
     /// in that case.
     pub diverging: Option<EpochEnd>,
-    /// True if the response includes the local log start offset, which a repair needs.
+    /// True if the response goes to a replica that is repairing corrupt batches, and must therefore include
+    /// the local log start offset.
     pub names_local_start: bool,
     /// Aborted transactions among the records. `None` unless the reader has `read_committed`. As in Kafka, it
     /// is also `None` if the first local batch exceeds a limit above 0.
@@ -160,8 +161,8 @@ impl Replica {
         {
             self.append_empty_batch(&view);
         }
-        // If the segment was offloaded during this read, its records are still readable remotely, but its
-        // aborted transactions are gone locally too, so read again.
+        // Retention may have deleted the local segment during this read, after its upload. Its records are
+        // still readable remotely, and its aborted transactions are no longer known locally, so read again.
         let may_be_affected_by_offload =
             fetched.error == ErrorCode::OFFSET_OUT_OF_RANGE || fetched.aborted.is_some();
         if may_be_affected_by_offload && self.is_offloaded(from, &view) {

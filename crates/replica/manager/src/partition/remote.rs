@@ -1,5 +1,14 @@
-//! The interface between replicas and tiered storage (KIP-405). `ottla-tiered-manager` implements it, and
-//! uploads and reads the remote segments.
+//! The interface between replicas and tiered storage (KIP-405).
+//!
+//! A tiered log has the offsets from its log start to its local log start only in object storage (the
+//! bucket). Replicas reach those records through [`RemoteLogs`], which `ottla-tiered-manager` implements, for
+//! Fetch, ListOffsets and local retention, and when a follower skips the remote records. Most calls pass a
+//! [`Lineage`], the offsets and leader epochs of the log, which determines the remote segments that belong to
+//! it, since the bucket may also have segments of a history that an unclean election has discarded.
+//!
+//! The child modules are the opposite direction, in which tiered storage calls the replica: `upload` provides
+//! the leader's segments, and `pending_leader` and `restore` repair the log of a newly elected replica from
+//! the bucket.
 //!
 //! No call blocks on object storage. A call that needs a download starts it and returns [`Poll::Pending`].
 //! When the download completes, the replica's long polls are woken, and the caller tries again.
@@ -24,18 +33,20 @@ use smallvec::SmallVec;
 pub use self::upload::{LeaderLog, SegmentUpload};
 use crate::{Replica, TimestampAndOffset};
 
-/// Remote storage, as the replicas see it. Callers may be workers, and may hold a partition's lock.
+/// Remote storage, as the replicas see it. The methods must not block, because callers may run on a Tokio
+/// worker thread or hold a replica's lock.
 pub trait RemoteLogs: Send + Sync + 'static {
     /// Returns the offset up to which the bucket has all local records of the log. `None` while the remote
     /// segments of the partition are not known yet.
     fn uploaded_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset>;
 
     /// Returns the offset, at most `wanted`, up to which this broker has verified that the uploaded segments
-    /// exist in the bucket that it uses. Starts to verify the others, after which retention runs again.
+    /// exist in the bucket that it uses. Local segments are deleted only up to there. Starts to verify the
+    /// remaining segments, after which retention runs again.
     fn verified_end(&self, replica: &Replica, log: &Lineage, wanted: Offset) -> Offset;
 
-    /// True while retention must skip compacted logs, because consumers may not have returned yet after a
-    /// restore.
+    /// True while retention must skip compacted logs, because the cluster was recently restored from the
+    /// bucket, and consumers may not have resumed reading yet.
     fn is_retention_paused_after_restore(&self) -> bool;
 
     /// Reads verified batches, from the one that contains the first offset.
@@ -117,7 +128,8 @@ impl Replica {
         (!is_internal()).then_some(tiering)
     }
 
-    /// True if the topic's settings neither keep records in the bucket nor ask for their deletion.
+    /// True if the partition is neither tiered nor backed up (as compacted topics are), and its settings do
+    /// not ask for the deletion of remote records either.
     #[must_use]
     pub fn ignores_bucket(&self) -> bool {
         self.tiering().is_none() && !self.is_backed_up() && !self.settings.load().deletes_remote_on_disable
@@ -127,8 +139,9 @@ impl Replica {
         self.remote.get()?.upgrade()
     }
 
-    /// Discards the remote records if the topic's settings ask for that. Otherwise they stay readable after
-    /// tiering is disabled.
+    /// Advances the log start offset past the remote records, if the topic's settings disable tiering and ask
+    /// for their deletion. Otherwise they stay readable after tiering is disabled. `was_tiered` is true if
+    /// the previous settings enabled tiering.
     pub(crate) fn drop_remote_if_switched_off(&self, was_tiered: bool) {
         let view = self.view();
         if view.drops_remote(
@@ -140,7 +153,8 @@ impl Replica {
         }
     }
 
-    /// True if the segment with `offset` has been deleted locally since the view `seen`.
+    /// True if the segment with `offset` has been deleted locally, after its upload, since the caller took
+    /// the view `seen`.
     pub(crate) fn is_offloaded(&self, offset: Offset, seen: &PartitionView) -> bool {
         // The log changes before the view does, but both under the lock, so taking the lock waits for the new
         // view.

@@ -1,5 +1,17 @@
-//! Applies retention to one log: finds the segments that have expired or can be offloaded (deleted locally,
-//! because remote storage has them), and detaches them from the log so that their files can be removed.
+//! Applies retention to one log.
+//!
+//! Old segments leave the disk in two ways. They *expire* under `retention.ms` or `retention.bytes`, which
+//! advances the log start offset. With tiered storage, they are *offloaded* under the local retention limits,
+//! which advances only the local log start offset, because the records stay readable in remote storage. While
+//! uploads are enabled, this file only offloads, and tiered storage expires the records.
+//!
+//! The periodic retention job of a log directory runs each step for all its logs before it begins the next,
+//! so that one sync covers the new start offsets of all of them:
+//!
+//! 1. [`Replica::check_retention`] finds out whether anything is due, and changes nothing.
+//! 2. [`Replica::expire`] repeats that check under the lock, and advances the start offset.
+//! 3. [`Replica::detach_expired`] takes the segments below that offset out of the log. The job removes their
+//!    files after `file.delete.delay.ms`.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -104,11 +116,12 @@ impl Replica {
         );
     }
 
-    /// Advances the log start offset past the segments that must be deleted.
+    /// Advances the log start offset past the expired segments, or the local log start offset past those to
+    /// offload. `None` if nothing is due, or if the disk fails.
     pub(crate) fn expire(&self, now: Millis) -> Option<()> {
         if self.tiering().is_some() {
-            // After a power failure, the log must not end before its start. The sync runs outside the lock,
-            // so that appends do not wait for it.
+            // Sync the sealed segments first, or a power failure could leave a log that ends before its new
+            // local start offset. The sync runs outside the lock, so that appends do not wait for it.
             let reader = Arc::clone(&self.location().reader);
             reader
                 .sync_up_to(reader.sealed_end())
@@ -139,10 +152,13 @@ impl Replica {
     fn offload(&self, state: &mut ReplicaState, to: Offset) -> Option<Wakeup> {
         let mut effects = Effects::default();
         let is_synced = self.location().reader.recovery_point() >= to;
-        // A future log has different segment boundaries and must start at one of them, so offloading waits
-        // for the move.
+        // Wait while the log is being copied to another directory, because the copy has different segment
+        // boundaries and must start at one of them. Also wait while corruption may hide an abort marker,
+        // because the producer state that is saved below would lack it.
         let must_wait = state.future.is_some() || self.may_lack_aborts.load(Ordering::Acquire);
         if to > state.partition.local_start() && is_synced && !must_wait {
+            // Save the producer state at the new local start, including the transactions that span it,
+            // because it can no longer be rebuilt from local segments.
             let aborted = self.aborted_in(state, to..to)?;
             let producers =
                 producer_state::snapshot(&state.partition.producers().at_local_start(to, &aborted));

@@ -1,8 +1,14 @@
 //! Reports to the controller which log directories hold this broker's replicas (AssignReplicasToDirs,
 //! KIP-858).
 //!
-//! A replica also uses this request to leave the ISR and mark itself ineligible for leadership, by reporting
-//! a special directory id that counts as offline. It becomes eligible again by reporting its real directory.
+//! Assignments are queued, and one task sends them, one request at a time, until the controller has accepted
+//! them. Besides reporting where a log is, the request has two more uses:
+//!
+//! - A replica that moves to another directory (KIP-113) requests that directory before it switches to its
+//!   copy there. The controller's confirmation allows the move to complete.
+//! - A replica whose disk hangs or is full, or whose log is corrupt or incomplete, makes itself *ineligible*
+//!   by reporting a special directory id that counts as offline. The controller then removes it from the ISR
+//!   and does not elect it. It becomes eligible again by reporting its real directory.
 
 use std::sync::{Arc, OnceLock, Weak, atomic::Ordering};
 
@@ -46,8 +52,9 @@ impl AssignmentQueue {
 
     /// Queues an assignment even if the current request has it. False if the same one is already queued.
     ///
-    /// The controller may already have handled the current request, followed by an older one that had timed
-    /// out and that undid it. No later image would then trigger another report.
+    /// Requests can reach the controller out of order: an older one that had timed out may be handled after
+    /// the current one, and undo it. If this broker has already seen the metadata with that result, no later
+    /// metadata change would trigger another report, so the assignment must be sent once more.
     fn add_again(&mut self, id: TopicPartitionId, dir: Uuid) -> bool {
         self.queued.insert(id, dir) != Some(dir)
     }
@@ -136,7 +143,8 @@ impl Assignments {
         }
     }
 
-    /// Requests the directory to which a replica is moving, unless that would make it eligible again.
+    /// Queues the assignment of the directory to which a replica is moving. Does nothing for an ineligible
+    /// replica, because reporting a real directory would make it eligible again.
     pub(crate) fn request_move(&self, replica: &Replica, dir: Uuid) {
         // The eligibility is read under the lock, so that the report of a concurrent change is queued later.
         if self.update(|pending| !replica.is_ineligible() && pending.add(replica.id(), dir)) {
@@ -180,8 +188,8 @@ impl Assignments {
     /// Returns the assignments for the next request.
     fn next_request(&self) -> ReplicaDirs {
         let (already_assigned, sent) = self.update(|pending| {
-            // The image is read under the lock. If a newer image has a different directory, `assign` then
-            // queues this broker's directory again.
+            // The metadata image is read under the queue's lock. If a newer image has a different directory,
+            // applying it calls `assign` afterward, which queues this broker's directory again.
             let already_assigned = pending.fill_request(|id| self.registry.assigned_dir(id));
             (already_assigned, pending.sent.clone())
         });
@@ -229,7 +237,8 @@ impl Assignments {
                 }
             }
         }
-        // The next request leaves out topics that were deleted.
+        // Whatever remains in `sent` has failed and is retried. This ends for a deleted topic too, because
+        // `fill_request` drops its assignments.
         let retry = !sent.is_empty();
         self.update(|pending| pending.finish_request(sent));
         retry

@@ -153,8 +153,9 @@ impl ReplicaMover {
             return Step::Waiting;
         }
         if replica.has_lost_records() || replica.is_ineligible() {
-            // A copy would hide the data loss from the next startup, and assigning its directory would make
-            // the replica eligible again.
+            // A copy of a log that has lost records would hide that loss from the next startup. An ineligible
+            // replica has left the ISR by reporting a special directory id to the controller, and assigning
+            // the new directory would undo that.
             return Step::Waiting;
         }
         if cleaning {

@@ -1,4 +1,9 @@
 //! Keeps the producer state of all partitions within the memory pool for client state (ADR 0054).
+//!
+//! Each partition has a [`ProducerTable`] with an entry for every idempotent producer, and a
+//! [`StateReservation`] that counts the table's size against the node's pool. While the pool is under
+//! pressure, large tables expire their oldest producers before `producer.id.expiration.ms` has passed, but
+//! keep those that may still be retrying a batch.
 
 use std::sync::Arc;
 
@@ -23,8 +28,8 @@ impl ProducerMemory {
         Self { shared: Arc::clone(&options.state_memory), retry_ms, clock }
     }
 
-    /// Returns a separate pool with the same limit, for tables that are being loaded. Their replicas add them
-    /// to the real pool later.
+    /// Returns a separate pool with the same limit, for a table that is being rebuilt from its log. The
+    /// replica counts the finished table against the real pool later.
     pub(crate) fn for_loading(&self) -> Self {
         Self { shared: ClientStateMemory::new(self.shared.limit()), ..self.clone() }
     }

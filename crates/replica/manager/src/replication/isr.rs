@@ -1,8 +1,16 @@
 //! Sends the ISR changes that this broker's leaders propose to the controller (AlterPartition, KIP-497).
 //!
+//! A leader proposes a change when a follower has caught up or lags ([`AlterPartitionManager::check_lag`]).
+//! It also proposes an unchanged ISR, to report that it has recovered from an unclean election or has synced
+//! (fsync) its log for a reassignment.
+//!
 //! There is one request in flight at a time, which carries all proposals. [`AlterPartitionManager`] stores
 //! only which partitions have a proposal, and reads the proposals when it builds the request, because they
-//! may have changed in the meantime.
+//! may have changed in the meantime. The controller's response is then passed back to each leader.
+//!
+//! A proposal is postponed to a later request in two cases. If it may complete a reassignment, the leader's
+//! log must be synced first, because other brokers then delete their replicas. And if a stalled disk keeps
+//! the replica locked, waiting for it would delay the proposals of all other partitions.
 
 mod leaders;
 
@@ -87,7 +95,8 @@ impl AlterPartitionManager {
         for replica in
             self.leaders().into_iter().filter(|replica| replica.location().dir.number == dir.number)
         {
-            // The contents of a failed directory are unknown, so the controller decides who is in sync.
+            // A replica in a failed or hung directory proposes nothing, because the contents of its log are
+            // unknown. The controller decides who is in sync instead.
             if !replica.is_offline() && replica.on_deadline(now) {
                 self.propose(replica.id());
             }

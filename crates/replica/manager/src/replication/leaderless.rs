@@ -1,5 +1,14 @@
-//! Replicas whose partitions have no leader. Heartbeats report their logs, so that the controller can elect
-//! the most complete one (docs/adr/0081).
+//! Reports the logs of this broker's replicas whose partitions have no leader (docs/adr/0081).
+//!
+//! A partition stays without a leader if no available replica is known to have all committed records, for
+//! example after all of them have crashed. Each broker then sends a [`LogReport`] with its heartbeats, which
+//! has the offsets and leader epochs of its log and any known loss of records, so that the controller can
+//! elect the most complete replica. If there is still no leader after ten seconds, the broker logs what the
+//! operator can do.
+//!
+//! Two kinds of log need special descriptions. A *closed* log has segment files that contradict their
+//! checkpoint, so the broker leaves them untouched and uses an empty log instead. A *salvaged* log was opened
+//! anyway, with empty batches in place of the missing records.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -29,8 +38,7 @@ pub struct WaitingReplica {
     pub log: String,
 }
 
-/// This broker's partitions without a leader, if they have other replicas or a closed log, which is one whose
-/// segment files contradict their checkpoint ([`LogLoss::Closed`]).
+/// This broker's partitions without a leader, if they have other replicas or a closed log.
 pub(crate) struct LeaderlessPartitions {
     registry: Arc<ReplicaRegistry>,
     waiting: Mutex<LeaderlessState>,
@@ -117,7 +125,8 @@ impl LeaderlessPartitions {
     }
 }
 
-/// Describes the offsets that a log has. `problem` names those that a closed log lacks.
+/// Describes the offsets that a log has, as a phrase that follows "its log". `problem` names the offsets that
+/// a closed log lacks. A salvaged log is also reported as [`LogLoss::Closed`], but has no `problem`.
 fn extent(report: &LogReport, problem: Option<String>) -> String {
     let LogReport { start, end, .. } = report;
     match (report.loss, problem) {

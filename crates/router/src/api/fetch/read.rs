@@ -1,6 +1,17 @@
-//! Reads the partitions of a request within its size limits, and decides whether the request must wait for
-//! more records. Consumers' backlog reads, which are reads of records that were not written recently, delay
-//! the response so that they do not slow down producers.
+//! Reads the partitions of a Fetch request within its size limits, and decides whether the request must wait
+//! for more records ([`can_complete`]).
+//!
+//! The Fetch handler calls [`FetchContext::read`] when the request arrives, and again after each wait.
+//! Besides reading records, this has several effects:
+//!
+//! - A follower's fetch offset is reported to the leader, which may advance the high watermark.
+//! - A consumer that should read from a replica in its rack gets that replica's id instead of records
+//!   (KIP-392).
+//! - A fetch session is subscribed to each replica before the read, so that it learns of all later changes.
+//!   It need not read a *settled* partition again until the replica reports such a change.
+//!
+//! A consumer's backlog read, which is a read of records that were not written recently, delays the response
+//! so that it does not slow down producers ([`schedule_pauses`]).
 
 use std::{sync::Arc, time::Duration};
 
@@ -157,7 +168,9 @@ impl FetchContext {
             return PartitionRead::new(held, Ok(fetched));
         }
         let bound = params.reader.bound(&fetched.view);
-        // A partition whose records exceeded the limits must be read again.
+        // A partition is settled only if the reader is at its end. In addition, a follower must be in sync,
+        // because its next fetch may otherwise change the ISR, and a consumer must not be waiting for a
+        // replica in its rack.
         let settled = match params.reader {
             FetchIsolation::Follower(broker) => {
                 requested.fetch_offset == bound && replica.is_follower_caught_up(broker)
@@ -253,7 +266,8 @@ fn check_follower(
     if !view.is_leader {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    // A follower with a leader epoch may have a newer image than this broker, so it gets a retriable error.
+    // A follower that names a leader epoch may have newer metadata than this broker, so it gets a retriable
+    // error if this broker does not know its replica yet.
     replica.check_follower(broker, params.broker_epoch, requested.current_leader_epoch >= 0)
 }
 

@@ -34,11 +34,14 @@ impl FetchContext {
     pub(super) fn params(&self, ctx: &RequestContext, request: &FetchRequest) -> FetchParams {
         let reader = reader(request);
         let is_follower = matches!(reader, FetchIsolation::Follower(_));
+        // A broker that fetches copies of its corrupt batches marks the request with this tag.
         let is_repair = request.unknown_tagged_fields.contains_key(&REPAIR_TAG)
             && ctx.allows(Operation::ClusterAction, Resource::CLUSTER);
         let may_follow = !is_follower && knows_follower_fetching(ctx.api_version);
         let rack = Some(&request.rack_id).filter(|rack| may_follow && self.by_rack && !rack.is_empty());
         let broker_epoch = request.replica_state.replica_epoch;
+        // A session skips the partitions that have not changed since its last read. That is valid only while
+        // everything else that affects a read stays the same, so the session compares these conditions.
         let fields = (request.isolation_level, broker_epoch, may_follow, is_repair, rack, &ctx.listener);
         let conditions = ReadConditions {
             generation: self.replicas.generation(),

@@ -1,7 +1,19 @@
-//! Limits the total memory of all searches by timestamp (ADR 0071).
+//! Limits the total memory of the ListOffsets searches by timestamp (ADR 0071).
 //!
-//! A search never waits while it holds memory or a thread. If it cannot get the memory that it needs, it
-//! abandons the attempt, releases what it holds, waits for the full amount, and then starts again.
+//! To find the first record at or after a timestamp, a search has to read a batch and may have to decompress
+//! it, so many concurrent searches could exhaust the broker's memory. They therefore share one
+//! [`SearchMemory`], and each attempt of a search (see `searches.rs`) takes its part through a
+//! [`SearchReservation`]. A search finds out only while it runs how much it needs, but it never waits while
+//! it holds memory or a thread:
+//!
+//! 1. The attempt calls `try_grow_to` before it allocates memory.
+//! 2. If that fails, `needed_bytes` records the amount. The caller discards the attempt's result and drops
+//!    the reservation, which releases its memory.
+//! 3. The caller calls `wait` on a new reservation until the full amount is free, and starts the search
+//!    again.
+//!
+//! A search that is blocked on a hung disk cannot release its memory, so the waiting searches take its
+//! permits back.
 
 use std::{
     pin::pin,
@@ -95,8 +107,8 @@ impl<'a> SearchReservation<'a> {
     /// Tries to grow the reservation to `bytes` without waiting. Returns false if the memory is not
     /// available.
     pub(super) fn try_grow_to(&mut self, bytes: usize) -> bool {
-        // With this cap, only one very large search runs at a time, and small ones can still run alongside
-        // it.
+        // A reservation counts as at most three quarters of the total, even if the search uses more.
+        // Therefore only one very large search runs at a time, and small ones can still run alongside it.
         let bytes = bytes.min(self.memory.total / 4 * 3);
         let held = self.holder.permits.lock().iter().map(OwnedSemaphorePermit::num_permits).sum();
         let more = bytes.saturating_sub(held);

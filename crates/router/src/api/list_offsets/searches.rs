@@ -1,5 +1,16 @@
-//! Runs the timestamp searches of one request, which may have to wait for memory or for remote storage (ADR
-//! 0071).
+//! Runs the searches by timestamp of one ListOffsets request (ADR 0071).
+//!
+//! The handler passes in a response in which every partition that needs a search has REQUEST_TIMED_OUT as a
+//! placeholder. An *attempt* of a search either replaces the placeholder with its result, or finds that it
+//! has to wait: for the memory that all searches share (see `memory.rs`), or for a download from remote
+//! storage. The searches run in two phases:
+//!
+//! 1. [`Searches::run`] attempts each search once, synchronously in the handler, until [`INLINE_SEARCH_TIME`]
+//!    is used up. If all of them finish, the response is sent immediately.
+//! 2. [`Searches::finish`] runs the remaining ones in the reply's future. It waits for memory where
+//!    necessary, and repeats the unfinished searches whenever one of their replicas signals a change, as it
+//!    does when a download completes. At the deadline, the response is sent with the placeholders that are
+//!    left.
 
 use std::{sync::Arc, time::Duration};
 
@@ -82,7 +93,7 @@ impl Searches {
         let is_remote = downloads == unfinished.len();
         let reply = Reply::later(self.finish(unfinished, memory.clone())).holding(retained_bytes);
         // A search on the local disk must not see records that later requests on this connection append, so
-        // those have to wait (ADR 0017).
+        // those requests wait for this response unless only downloads are left (ADR 0017).
         if is_remote { reply } else { reply.before_next_request() }
     }
 
@@ -93,8 +104,9 @@ impl Searches {
             let mut slice = TimeSlice::begin();
             for search in std::mem::take(&mut unfinished) {
                 slice.yield_if_over().await;
-                // Watch as a consumer (`false`). The result can be ignored, because the search below sees any
-                // change that has happened in the meantime.
+                // Subscribe to the replica before the attempt, so that a download that completes after it
+                // ends the wait below. `false` means as a consumer, not as a follower. The result can be
+                // ignored, because the attempt sees any change that has already happened.
                 let _ = poll.watch(&search.replica, &search.replica.view(), false);
                 if self.attempt_waiting_for_memory(&search, &memory).await.is_some() {
                     unfinished.push(search);
@@ -126,7 +138,8 @@ impl Searches {
     /// Puts the result of a search into the response, unless the search must wait.
     fn attempt(&mut self, search: &Search, mut reservation: SearchReservation<'_>) -> Option<Wait> {
         let Search { response_index, ref replica, query, isolation, leader_epoch } = *search;
-        // Only connections of the console act for a user.
+        // Searches from Ottla's web console have a lower memory limit. Its connections are the only ones on
+        // which `user` is set.
         let limit = if self.ctx.client.user.get().is_some() { CONSOLE_MAX_BYTES } else { usize::MAX };
         let mut try_reserve = |bytes| bytes <= limit && reservation.try_grow_to(bytes);
         let result = replica.list_offset_within(query, isolation, leader_epoch, &mut try_reserve);
@@ -135,6 +148,7 @@ impl Searches {
         }
         let partition = &mut self.response.topics[response_index.0].partitions[response_index.1];
         *partition = partition_response(partition.partition_index, result, self.ctx.api_version);
+        // The replica returns this error while a download from remote storage is in progress.
         (result == Err(ErrorCode::REQUEST_TIMED_OUT)).then_some(Wait::Download)
     }
 }

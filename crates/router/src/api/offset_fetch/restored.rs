@@ -1,11 +1,15 @@
-//! Keeps the consumers of a restored cluster from resetting to the end of a log (docs/adr/0044).
+//! Keeps consumers from skipping records after the cluster was restored from a backup (docs/adr/0044).
 //!
-//! An offset that was restored from a backup may lie below the log start offset. The consumer would then
-//! apply `auto.offset.reset`, and might skip all remaining records. OffsetFetch therefore raises such an
-//! offset to the log start offset. Restored offsets are recognized by their commit time, which is the time of
-//! the restore, so Kafka's rules apply again after the group's next commit. For a limited time, a partition
-//! without a committed offset may also get the log start offset, because the backup may have missed its
-//! offset.
+//! A restore also restores the committed offsets of groups, and such an offset may lie below the start of the
+//! restored log. The consumer would then get OFFSET_OUT_OF_RANGE and apply `auto.offset.reset`, which with
+//! `latest` skips all records. Before the OffsetFetch handler responds, it therefore passes the coordinators'
+//! results through this module, which asks the partition leaders for their log start offsets and raises these
+//! offsets to them:
+//!
+//! - Restored offsets. They are recognized by their commit time, which is the time of the restore, so Kafka's
+//!   rules apply again after the group's next commit.
+//! - For a limited time after the restore, the offset -1 of a partition without a committed offset, because
+//!   the group may have had an offset that the backup missed.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -43,7 +47,8 @@ impl RestoredOffsets {
         Some(Self { image: image.clone(), restored_at, includes_uncommitted })
     }
 
-    /// Queries the leaders for the log start offsets, and raises the selected offsets in a reply to them.
+    /// Returns a reply that waits for the coordinators' results in `reply`, queries the partition leaders for
+    /// the log start offsets, and raises the selected offsets to them.
     pub(super) fn raise(self, reply: Reply<Outcomes>, offset_lookup: Arc<OffsetLookup>) -> Reply<Outcomes> {
         Reply::later(async move {
             let mut outcomes = match reply {

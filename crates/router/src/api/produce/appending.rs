@@ -1,8 +1,20 @@
-//! The loop over the partitions of a Produce request.
+//! The loop over the partitions of a Produce request, which appends, refuses or postpones each batch and
+//! builds the response.
 //!
-//! Each batch is checked and then appended, refused or postponed. Its outcome becomes part of the response.
-//! Internally, OPERATION_NOT_ATTEMPTED means that the batch is postponed until a schema is known or a hung
-//! disk responds.
+//! A batch is *postponed* if it has to wait for a schema that this broker does not know yet, or for a hung
+//! disk. Internally, the error OPERATION_NOT_ATTEMPTED signals this, and `postponed.rs` later passes the
+//! batch through this code a second time. Each batch goes through three layers, from the outside in:
+//!
+//! 1. `respond` turns the outcome into the partition's part of the response.
+//! 2. `append_partition` handles gaps in the sequence numbers of idempotent producers, as described below.
+//! 3. `append` makes Kafka's checks, and writes to the log.
+//!
+//! An idempotent producer has several batches in flight, so if one is refused with a retriable error, the
+//! next one arrives with a gap. Neither of Kafka's reactions is safe with librdkafka. After
+//! OUT_OF_ORDER_SEQUENCE_NUMBER, it resends its batches in a new epoch, which can duplicate records. And if
+//! the second batch is accepted, because the partition does not know the producer yet (KIP-360), it counts
+//! the first one as written too. The broker therefore remembers refusals in [`RecentRefusals`], and gives the
+//! second batch the error of the first, so that the producer resends both in order.
 
 use std::{collections::HashSet, sync::atomic::Ordering};
 
@@ -47,7 +59,8 @@ const MAX_RECORD_ERROR_BYTES: usize = 1 << 20;
 pub(super) struct Appending<'a> {
     pub(super) appender: &'a Appender,
     pub(super) ctx: &'a RequestContext,
-    /// The result of the wait for postponed batches. `None` during the first attempt.
+    /// The result of the wait for unknown schemas, when postponed batches are retried. `None` during the
+    /// first attempt.
     pub(super) wait_result: Option<Result<(), String>>,
     pub(super) progress: ProduceProgress,
 }
@@ -114,8 +127,8 @@ impl Appending<'_> {
         }
     }
 
-    /// Ends a pass over the batches: adds leader hints to the errors, and releases what only postponed
-    /// batches would need.
+    /// Ends a pass over the batches, and adds the current leaders to the errors (KIP-951). Unless batches are
+    /// postponed, it also releases the request's buffer and the transaction verifications.
     pub(super) fn finish(self) -> ProduceProgress {
         let Self { appender, ctx, mut progress, .. } = self;
         if progress.failed {
@@ -127,7 +140,8 @@ impl Appending<'_> {
             );
         }
         if progress.postponed.batches.is_empty() {
-            // Release the frame, because the tail cache counts it for as long as a reference exists.
+            // The tail cache (the in-memory cache of each log's newest batches) counts the request's buffer
+            // against its limit for as long as this reference exists.
             progress.frame = None;
             progress.verified = VerifiedPartitions::default();
         }
@@ -136,8 +150,10 @@ impl Appending<'_> {
 
     /// Appends a batch. If this fails, the client may get the error of an earlier refused batch.
     ///
-    /// If the partition does not know the producer, the batch may start with any sequence number. The batch
-    /// is refused only if an earlier refusal shows that batches before it are missing.
+    /// A producer that the partition does not know may start with any sequence number, unless an earlier
+    /// batch of it was refused. To tell the two cases apart, the first attempt requires sequence 0. If that
+    /// fails with UNKNOWN_PRODUCER_ID and nothing indicates a missing batch, a second attempt accepts any
+    /// sequence number.
     fn append_partition(
         &self,
         hosted: Option<&HostedTopic>,
@@ -162,8 +178,9 @@ impl Appending<'_> {
         if begins_transaction && adds_partitions(self.ctx.api_version) {
             return Err(ProduceRefusal { code: ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ..refusal });
         }
-        // An earlier batch of this client may have been refused without being remembered. If this one were
-        // appended, the client would consider the earlier one written too.
+        // An earlier batch on this connection was refused for lack of memory, but not remembered (see
+        // `resolve_refusal`). If this batch followed it and were appended, the client would consider the
+        // earlier one written too.
         if self.ctx.now.0 < self.ctx.client.unknown_refusals_until.load(Ordering::Relaxed) {
             return Err(ProduceRefusal::no_memory());
         }
@@ -172,7 +189,8 @@ impl Appending<'_> {
             .map_err(|refusal| self.resolve_refusal(refusal, topic, partition))
     }
 
-    /// Returns the refusal that the client gets, which may be that of an earlier batch.
+    /// Remembers a refusal, and returns the one that the client gets. If the batch was refused for a sequence
+    /// gap that an earlier refusal has caused, that is the earlier batch's error.
     fn resolve_refusal(
         &self,
         refusal: ProduceRefusal,
@@ -181,14 +199,15 @@ impl Appending<'_> {
     ) -> ProduceRefusal {
         let mut recent_refusals = self.appender.recent_refusals.lock();
         if refusal.lacks_memory && recent_refusals.is_half_full(self.ctx.now) {
-            // A flood of new producers must not evict the remembered refusals of other producers, so mark the
-            // connection instead.
+            // A flood of new producers, which are refused for lack of memory, must not fill the table that
+            // the refusals of other producers need. Record only that this connection has had such a refusal,
+            // so that `append_partition` does not accept a gap from it for a while.
             let until = self.ctx.now.plus(RecentRefusals::REMEMBERED_MS);
             self.ctx.client.unknown_refusals_until.store(until.0, Ordering::Relaxed);
             return refusal;
         }
-        // Truncate a huge name, because each partition stores a copy. The prefix is still too long to match
-        // any topic.
+        // Truncate a huge topic name, because it is copied for each partition. The truncated name is still
+        // too long to be that of any topic.
         let name = &name.as_str()[..name.floor_char_boundary(2 * MAX_TOPIC_NAME)];
         let stream = || BatchStream {
             connection: self.ctx.connection,

@@ -1,6 +1,10 @@
-//! Batches whose append has to wait, either for a schema that this broker does not know yet, or for a hung
-//! disk when no other broker can take over the partition. A postponed batch does not occupy a thread while it
-//! waits, and is retried only once.
+//! Retries the batches of a Produce request that could not be appended immediately.
+//!
+//! The first pass over the request (`appending.rs`) postpones a batch in two cases: its topic validates
+//! records and the batch needs a schema that this broker does not know yet, or its disk hangs and an error
+//! would not help the producer, because no other broker can take over the partition. `Appender::resume` waits
+//! for the disks and then for the schemas, without occupying a thread. It then tries each postponed batch
+//! once more, and replaces the batch's placeholder in the response with the result.
 
 use std::{sync::Arc, time::Duration};
 

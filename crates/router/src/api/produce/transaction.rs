@@ -4,6 +4,11 @@
 //! partition. Otherwise the coordinator would write no marker to the partition, and the transaction would
 //! stay open there. From version 12 on, the leader asks the coordinator to add the partition. Older clients
 //! have added it with AddPartitionsToTxn, and the coordinator only confirms that.
+//!
+//! [`PendingVerification::begin`] gets a [`Verification`] from each partition that has no data of the
+//! transaction yet, and [`PendingVerification::finish`] asks the coordinator about these partitions. A
+//! `Verification` is a guard that must be kept until the batch is appended, because the partition refuses the
+//! first batch of a transaction without one.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,9 @@
-//! Checks a user's permissions. The checks run before a subject is read, so that a denial reveals nothing
-//! about it.
+//! Checks the permissions of a schema registry request. The checks run before a subject is read, so that a
+//! denial reveals nothing about it.
+//!
+//! The registry uses Kafka's ACLs: those of the topic `T` apply to the subjects `T-key` and `T-value`.
+//! Because a schema is unusable without the schemas that it references, a user may also read any version that
+//! a readable schema references, directly or indirectly.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -59,8 +63,9 @@ impl RequestContext<'_> {
     /// version directly or indirectly.
     pub(super) fn may_read_version(&self, version: &Arc<Version>) -> bool {
         let mut readable_versions = self.readable_versions.borrow_mut();
-        // The chain of referrers from the first version to the current one. The current one references them
-        // all, so they are all readable if it is.
+        // Search depth-first from the version through its referrers (the versions that reference it) for one
+        // whose subject the user may read. That referrer references every version in `path`, so they all
+        // become readable. A visited version is cached as unreadable until then.
         let mut path = Vec::new();
         let mut waiting = vec![(version.clone(), 0)];
         while let Some((version, depth)) = waiting.pop() {

@@ -58,8 +58,8 @@ impl RequestContext<'_> {
         if config.level() == "NONE" {
             return Ok(comparison);
         }
-        // The work of a preceding search depends on what this node has cached, so it must not affect the
-        // result.
+        // A registration has already searched for an equal version, at a cost that depends on what this node
+        // has cached. Start with a fresh work budget, so that every node reaches the same result.
         self.work.reset();
         let group = config.group.as_deref().filter(|name| !name.is_empty());
         let own_group = group.and_then(|name| draft.contract.properties().remove(name));

@@ -1,4 +1,13 @@
-//! Reads the schema in a request (a draft), and searches the stored versions for an equal one.
+//! Reads the schema in a request (a *draft*), and searches a subject's stored versions for an equal one.
+//! Registrations, lookups and compatibility checks all begin with a draft, and the first two use the search.
+//!
+//! Equal schemas can differ in their text, and parsing every version is expensive. Among the versions with
+//! the same type, references and *contract* (metadata and rule set), the search therefore tries in order:
+//!
+//! 1. The text as it was sent, unless the request asks for normalization.
+//! 2. The text that results from parsing the draft and printing it as Ottla would store it.
+//! 3. The versions that print to that same text. Each version caches hashes of its printed forms
+//!    (*fingerprints*), so that later searches parse it only if the hash matches.
 
 use std::{
     cell::OnceCell,
@@ -172,6 +181,7 @@ impl RequestContext<'_> {
                 && content.references.len() == references.len()
                 && sorted(&content.references) == references
         });
+        // Prefer a version with the contract that was sent to one with the inherited and merged contract.
         candidates.sort_by_key(|version| version.content.contract != sent.contract);
         let with_text =
             |text: &str| candidates.iter().copied().find(|version| *version.content.text == *text);

@@ -1,4 +1,14 @@
-//! Looks up schemas by id and by GUID. A schema that the user may not read is reported as not found.
+//! Looks up schemas by id and by GUID, as deserializers do. A schema that the user may not read is reported
+//! as not found.
+//!
+//! An id is unique only within a *context*, a namespace of subjects, which the query parameter `subject`
+//! selects. Several versions of different subjects can share an id, and the user needs permission for only
+//! one of them.
+//!
+//! A lookup first tries the *fast path*, which answers from this node's copy of `_schemas` as it is, with a
+//! small, bounded amount of work. It never reports an error, because the copy may be stale. If it has no
+//! answer, the node catches up with the topic and takes the *slow path* (`schema`), which searches all
+//! versions and can convert the schema to another format.
 
 use std::sync::Arc;
 

@@ -1,7 +1,16 @@
-//! Registers a schema, or imports it with its id and version.
+//! Registers a schema, or imports it with its id and version (`POST /subjects/NAME/versions`). Nothing is
+//! written here: the result is a response, or an [`Append`] that the caller writes to `_schemas`.
 //!
-//! The schema in the request is called a [`Draft`]. Each new id is [reserved](crate::reservation) in the
-//! cluster metadata before its record is appended.
+//! 1. The schema in the request (the [`Draft`]) is compared with the subject's live versions. If one is
+//!    equal, it is returned.
+//! 2. Otherwise, `add` checks compatibility and chooses the version number and the id. In IMPORT mode,
+//!    `import` takes the client's id instead, and checks that no other schema has or had it.
+//! 3. `store` builds the records. For a new id it adds a [reservation](crate::reservation), an entry in the
+//!    cluster metadata that is written first, so that a loss of the record can be detected.
+//!
+//! An id that is reserved but missing from the topic may be known to a client, so it must not go to another
+//! schema. In that case, step 3 instead returns an *id marker*, a record that retires all unused ids up to
+//! its own, and the caller runs the request again after writing it.
 
 use std::sync::Arc;
 
@@ -178,9 +187,9 @@ impl RequestContext<'_> {
         };
         let append = self.store(&Version::new(subject, number, id, content), "import", reservations)?;
         let Some(awaited) = append.awaited_id else { return Ok(append) };
-        // Skipping the missing id would write an id marker (a record that retires all free ids up to its
-        // own), which rules out importing any lower id and would make it impossible to finish a migration.
-        // Refuse this import instead.
+        // The last reserved id is missing from the topic, so `append` is an id marker that skips it. The
+        // marker would rule out importing any lower id, which would make it impossible to finish a migration.
+        // Keep only the wait for the missing record, and refuse this import if the record does not arrive.
         let refusal = not_permitted(&format!(
             "The schema with the id {awaited} is missing, because its write has failed or is lost. Send that \
              schema again first. To abandon it, register a new schema in this context without IMPORT mode."

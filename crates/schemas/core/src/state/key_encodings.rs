@@ -1,8 +1,16 @@
-//! Tracks the exact bytes (the *encodings*) of each key that has a value in the log.
+//! Tracks the exact bytes (the *encodings*) of each key that has a value in `_schemas`, so that a deletion
+//! can write the right tombstones. `State::apply` reports every record here.
 //!
 //! Registry implementations encode the same key differently, for example with its JSON members in another
 //! order, and log compaction compares keys byte by byte. A deletion therefore needs a tombstone for each
-//! encoding. Otherwise the value would reappear once compaction has removed the tombstone.
+//! encoding. Otherwise the value would reappear once compaction has removed the tombstone. If another
+//! registry has deleted only some encodings of a key, the key is remembered until Ottla has written the
+//! missing tombstones.
+//!
+//! Nearly all keys belong to a schema version and have only the encoding that Ottla writes (`Key::bytes`). To
+//! save memory, these have no entry here: their encoding is *implicit* in the fact that the state holds the
+//! version. It must be made explicit when the version leaves the state, because the record is still in the
+//! log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +19,7 @@ use crate::{Record, key::Key};
 /// Estimated memory overhead of one encoding, excluding the key's name and bytes.
 const ENCODING_BYTES: usize = 400;
 
-/// The encodings of each key. Nearly all versions have only Ottla's own encoding, which is left implicit to
-/// save memory.
+/// The encodings of each key, except the implicit ones.
 #[derive(Debug, Default)]
 pub(super) struct KeyEncodings {
     by_key: BTreeMap<Key, BTreeSet<Box<[u8]>>>,

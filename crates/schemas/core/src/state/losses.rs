@@ -1,7 +1,26 @@
-//! Detects lost records by comparing the topic with the [id reservations](crate::reservation), and skips the
-//! lost ids so that they are never assigned to another schema.
+//! Detects that the topic `_schemas` has lost schema ids, and skips them so that they are never assigned to
+//! another schema, which would make consumers decode old data with the wrong one.
 //!
-//! Ids are skipped by appending an [id marker](super::maintenance) above them.
+//! Each context (a namespace of subjects with its own ids) has two pieces of bookkeeping:
+//!
+//! - Its [id marker](super::maintenance) is a dummy schema in the topic that retires all unused ids up to its
+//!   own. Ids are skipped by appending a marker above them.
+//! - Its [reservation](crate::reservation) is stored in the cluster metadata before each new id is written to
+//!   the topic. It describes the topic as it will be after that write: the marker's id (`mark`), the number
+//!   of ids above the marker (`count`), the `highest` id, and the new id with a hash of its schema (`last`).
+//!
+//! Comparing the topic with the reservation has three possible results:
+//!
+//! - `Complete`: nothing is missing, so a registration may reserve the next id.
+//! - `LacksLast`: only `last` is missing, perhaps because its write is still in flight. A registration of the
+//!   same schema gets that id. Any other new id must first wait for the record, and skips `last` if it does
+//!   not arrive.
+//! - `Lost`: more is missing. The registry's maintenance writes skip all reserved ids.
+//!
+//! A restore from a backup can lose the newest reservations too. It therefore raises `SKIPPED` in the
+//! metadata, the total number of ids that restores have skipped. The topic stores how much of that it has
+//! applied (the *floor*) as the marker of the reserved context `FLOOR_CONTEXT`, above which every context
+//! assigns its ids. If `SKIPPED` exceeds the floor, all contexts get new markers.
 
 use std::collections::BTreeSet;
 
@@ -41,8 +60,9 @@ impl State {
         if in_topic.mark > 0 && in_topic.mark >= reserved.highest {
             return ReservationStatus::Complete(in_topic);
         }
-        // A marker written after the reservation would be above all reserved ids, and every hard deletion of
-        // an id above the marker writes a new one. So here, no missing id can be explained by a deletion.
+        // Here the marker is not above all reserved ids, so it was not written after the reservation. A hard
+        // deletion of an id above the marker always writes a new marker, so no such deletion has happened
+        // since, and a missing id cannot be explained by one.
         let last = reserved.last.as_ref().map(|(id, _)| *id);
         let absent = last.filter(|id| self.versions.versions_with_id(context, *id).next().is_none());
         let has_others = in_topic.mark == reserved.mark
@@ -68,7 +88,8 @@ impl State {
         matches!(self.compare(context, &reserved), ReservationStatus::LacksLast).then_some(*id)
     }
 
-    /// Returns the reservation, if any, that must be stored before a schema gets this id.
+    /// Returns the reservation that must be stored before a schema gets this id, or `None` if the id is
+    /// already in the topic or is reserved for this schema.
     ///
     /// # Errors
     /// The topic is missing reserved ids. The error is the append that skips them, which must be written

@@ -1,4 +1,6 @@
-//! Maintenance records, which keep ids from being assigned twice and deleted values from reappearing.
+//! Maintenance writes, which the registry makes on its own initiative to keep schema ids from being assigned
+//! twice and deleted values from reappearing. They are made after `_schemas` is loaded, and ahead of any
+//! change by a user.
 //!
 //! A registry assigns the id after the highest one in the log. After a hard deletion, compaction can remove
 //! the record with that id, so it would be assigned again. To prevent this, Ottla writes an *id marker*: a
@@ -8,6 +10,16 @@
 //!
 //! The marker is above all ids that were permanently deleted or lost, so an import may not use any free id up
 //! to and including the marker's.
+//!
+//! The cluster metadata also has a *reservation* for each context, which summarizes the ids that the topic
+//! should contain (see `losses.rs`). [`State::next_maintenance`] returns the first of these writes that is
+//! needed:
+//!
+//! 1. After a restore from a backup, markers that skip the ids which the backup may lack.
+//! 2. After a takeover of the topic from another registry implementation, the markers and tombstones that it
+//!    did not write.
+//! 3. A marker for a context whose reservation shows that the topic has lost ids.
+//! 4. Updates of the reservations that are behind the topic.
 
 use std::sync::Arc;
 

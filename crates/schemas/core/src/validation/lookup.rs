@@ -1,7 +1,20 @@
-//! Finds the schema that a record refers to, and checks that it is registered under the right subject.
-//! Soft-deleted versions are accepted.
+//! Finds the schema that a produced record refers to, for the broker's schema validation. The caller caches
+//! the result for the rest of the batch.
 //!
-//! Lookups use this node's copy of `_schemas`, and charge their work in steps to the batch's [`Budget`].
+//! 1. Find a version with the record's schema id or GUID. Soft-deleted versions are accepted. With
+//!    `TopicNameStrategy`, it must be in the subject `TOPIC-key` or `TOPIC-value`, and the lookup ends here
+//!    unless payloads are checked.
+//! 2. Parse the schema, or take it from the registry's cache.
+//! 3. With the other strategies, derive the subject from the schema's record name, and check that the schema
+//!    is registered there. For Protobuf, the name depends on the message indexes that follow the id.
+//!
+//! Lookups use this node's copy of `_schemas`, which can lag behind the topic. A schema that is not found
+//! therefore makes the record invalid only if the copy is known to be current.
+//!
+//! Work is charged to the batch's [`Budget`] in *steps*, each roughly the cost of checking one byte. A batch
+//! is normally tried first on the thread that serves the connection, where expensive work such as parsing is
+//! not allowed. `begin_long_work` fails there, and the batch is validated again on another thread (a *long
+//! pass*).
 
 use std::sync::Arc;
 
@@ -157,6 +170,7 @@ impl Lookup<'_> {
             let text = "but has no valid message indexes after the id. Use KafkaProtobufSerializer.";
             return Err(Failure::Invalid(InvalidReason::Payload, text.into()));
         }
+        // Checking even a small payload against a JSON Schema can take many steps.
         if settings.checks_payload && version.content.format == JSON {
             search.budget.begin_long_work()?;
         }

@@ -1,4 +1,12 @@
-//! Checks the items of arrays and the members of objects.
+//! The part of JSON Schema payload validation that checks the items of arrays and the members of objects.
+//!
+//! `unevaluatedItems` and `unevaluatedProperties` apply to whatever no other keyword has evaluated. The
+//! parameter `seen` tracks that with one flag for each item or member, and is empty if no such keyword needs
+//! it.
+//!
+//! A pattern that the regex engine does not support is *guessed* in the payload's favor, and counted in
+//! `guesses`. A match that depends on a guess (`MayFit`) must never cause a rejection, so it counts toward
+//! `minContains` but not toward `maxContains`.
 
 use std::collections::HashSet;
 
@@ -28,6 +36,7 @@ impl<'a> Check {
         let mut own = vec![false; value.len()];
         let guesses = self.guesses;
         self.evaluate(subschema, value, &mut own)?;
+        // For enclosing subschemas, everything is now evaluated, because `rest` covers what remains.
         seen.fill(true);
         // After a guess about an unchecked pattern, it is unknown what was evaluated, so the value passes.
         if self.guesses != guesses {

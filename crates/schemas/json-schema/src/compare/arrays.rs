@@ -1,4 +1,9 @@
-//! Compares the keywords of arrays and tuples.
+//! The part of the JSON Schema compatibility check that handles arrays and tuples.
+//!
+//! Its input is a subschema of the reader and a *case*: a set of arrays that the writer's schema allows,
+//! given as a list of subschemas that they all match. For each index that these arrays can have, `add_claim`
+//! queues a proof that the reader's subschema for the item accepts whatever the writer's subschemas allow.
+//! The length, `uniqueItems` and `contains` are checked afterward.
 
 use super::{Comparer, Mode, Outcome, cases::Case};
 use crate::{
@@ -6,7 +11,8 @@ use crate::{
     value::Kinds,
 };
 
-/// Returns the writer's subschemas that the item at `index` must match.
+/// Returns the writer's subschemas that the item at `index` must match. `unevaluatedItems` counts only if no
+/// other keyword, such as `allOf` or `contains`, could have evaluated the item.
 fn written_item<'a>(case: &Case<'a>, index: usize) -> Vec<Subschema<'a>> {
     let unevaluated = |subschema: &Subschema<'a>| {
         let is_alone = subschema.in_place().is_empty() && subschema.child(Keyword::Contains).is_none();

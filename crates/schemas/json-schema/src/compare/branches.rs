@@ -1,4 +1,15 @@
-//! Compares `anyOf`, `oneOf`, `not` and `if`.
+//! The part of the JSON Schema compatibility check that handles the reader's `anyOf`, `oneOf`, `not` and
+//! `if`.
+//!
+//! The check splits the data that the writer's schema allows into *cases*, each a set of values of one JSON
+//! type that match a list of the writer's subschemas. For one case, this file proves that the reader's
+//! keyword rejects none of its values, and reports a problem if it cannot. It uses three tools:
+//!
+//! - `prove_accepts` proves that a subschema accepts every value of the case, and reports whatever it cannot
+//!   prove. `add_claim` queues such a proof for a pair of subschemas.
+//! - `attempt` runs a proof as a trial, and only returns whether it succeeded. `Mode::Exact` also turns off
+//!   the check's lenient rules, such as accepting a change with a warning.
+//! - `excludes` proves the opposite: that a subschema accepts no value of the case.
 
 use super::{Comparer, Mode, Outcome, cases::Case, keys::Key};
 use crate::{
@@ -8,6 +19,9 @@ use crate::{
 
 impl<'a> Comparer<'a> {
     /// Proves that one branch of the reader's `anyOf` or `oneOf` accepts the whole case.
+    ///
+    /// Branches that cannot match any value of the case are dropped first. If several remain in a `oneOf`, a
+    /// value may match more than one and be rejected, which is reported as a warning.
     pub(super) fn choice(&mut self, reader: Subschema<'a>, keyword: Keyword, case: &Case<'a>) -> Outcome {
         let branches: Vec<_> = reader.edges(keyword).iter().map(|edge| reader.at(edge)).collect();
         if branches.is_empty() || self.has_same_branches(&branches, keyword, case)? {
@@ -137,6 +151,7 @@ impl<'a> Comparer<'a> {
                     "\"if\" and \"{}\" in the reader's schema refuse data that the writer's schema allows",
                     keyword.as_str()
                 ))?;
+                // Repeat the failed proof outside an attempt, so that its specific problems are reported too.
                 self.prove_accepts_within(reader_branch, case, &assumptions)?;
             }
         }
@@ -177,8 +192,9 @@ impl<'a> Comparer<'a> {
         Ok(!reader.rules.kinds.has(case.kind) || values.values().all(|value| Kind::of(value) != case.kind))
     }
 
-    /// Tries to rule out the case by discriminating properties: those with constant values, and required
-    /// ones.
+    /// True if a property shows that `reader` accepts no object of the case. That is so if the two sides
+    /// allow disjoint constants for a property that one of them requires, or if one side requires a property
+    /// that the other cannot have.
     fn excludes_by_properties(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome<bool> {
         if case.kind != Kind::Object {
             return Ok(false);

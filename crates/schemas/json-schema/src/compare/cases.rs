@@ -1,8 +1,12 @@
-//! Splits the data that the writer's schema allows into cases, each with one kind of value and one branch of
-//! every `anyOf` and `oneOf`.
+//! Splits the data that the writer's schema allows into *cases*, so that the compatibility check can prove
+//! separately for each that the reader's schema accepts it.
 //!
-//! Together, the cases cover all of that data and possibly more, because `not` and `if` are not used to
-//! narrow them.
+//! A case has one kind of value and one branch of every `anyOf` and `oneOf`. If its values can be listed, as
+//! for `enum`, null and booleans, each value is a case of its own. For example, `{"anyOf": [{"type":
+//! "string"}, {"enum": [1, 2]}]}` has three cases: all strings, the value 1, and the value 2.
+//!
+//! Together, the cases cover all of the writer's data and possibly more, because `not` and `if` are not used
+//! to narrow them. This can make the check report a false incompatibility, but not miss a real one.
 
 use std::{collections::HashSet, rc::Rc};
 

@@ -1,4 +1,14 @@
-//! Finds the subschemas that apply to a property.
+//! Finds the subschemas that apply to a property of an object, for the JSON Schema compatibility check.
+//!
+//! The check must show that the reader accepts every property of a *case*, which is a set of objects that the
+//! writer's schema allows, given as a list of subschemas that they all match. There are infinitely many
+//! property names, so they are grouped into [`Key`]s: one for each listed name, one for each of the writer's
+//! patterns, and one for all other names.
+//!
+//! A property is governed by `properties` and `patternProperties`, failing those by `additionalProperties`,
+//! and failing that by `unevaluatedProperties`. It is not always known whether a subschema applies to a key,
+//! for example because two different patterns may overlap. Such a subschema is *uncertain*, and is treated
+//! conservatively: the reader's must be satisfied as if it applied, whereas the writer's is not relied on.
 
 use super::{Comparer, Outcome, cases::Case};
 use crate::{
@@ -41,7 +51,8 @@ impl Case<'_> {
 
 impl<'a> Comparer<'a> {
     /// Returns the writer's subschemas that a property must match, or `None` if the case cannot have that
-    /// property.
+    /// property. Under the lenient policy, a property that the writer's schema does not describe is assumed
+    /// to be absent.
     pub(super) fn writer_subschemas(
         &mut self,
         case: &Case<'a>,
@@ -72,6 +83,9 @@ impl<'a> Comparer<'a> {
         let keyword = Keyword::UnevaluatedProperties;
         let mut found = self.declared(owner, case, key)?;
         let Some(subschema) = owner.child(keyword) else { return Ok(found) };
+        // `unevaluatedProperties` does not apply to a key that `owner` or its `allOf` evaluates, because
+        // those always apply. It certainly applies if no conditional subschema, such as a branch of `anyOf`,
+        // can evaluate the key either.
         if self.evaluates(owner, |keyword| keyword == Keyword::AllOf, case, key)? != Some(true) {
             let is_certain = self.evaluates(owner, Keyword::is_in_place, case, key)? == Some(false);
             found.push(KeySubschema { keyword, name: "", subschema, is_certain });

@@ -1,4 +1,17 @@
-//! Compares the keywords of objects, for the open, closed and partially open content models.
+//! The part of the JSON Schema compatibility check that handles objects.
+//!
+//! Its input is a subschema of the reader and a *case*: a set of objects that the writer's schema allows,
+//! given as a list of subschemas that they all match. It proves that the reader accepts all of these objects,
+//! and reports a problem for whatever it cannot prove:
+//!
+//! 1. Each property that the reader requires must be required by the writer too, or have a default.
+//! 2. The reader must accept the values of each property that the writer allows. Property names are grouped
+//!    into [`Key`]s for this: one for each listed name, one for each of the writer's patterns, and one for
+//!    all other names. The proof for the values is queued with `add_claim`.
+//! 3. The reader's bounds on the number of properties, its `propertyNames` and its dependencies must hold.
+//!
+//! An `attempt` runs a proof as a trial, without reporting its problems, so that one clearer message can
+//! replace them.
 
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -92,6 +105,8 @@ impl<'a> Comparer<'a> {
             if written.iter().any(|subschema| subschema.rules.kinds == Kinds::NONE) {
                 continue;
             }
+            // The reader adds a property that the writer neither lists nor constrains, so old data may have
+            // any value there. This common mistake gets a message of its own.
             let is_new = keyword == Keyword::Property
                 && written.iter().all(|subschema| subschema.accepts_all())
                 && !case.requires(name)

@@ -1,4 +1,14 @@
-//! Compares the keywords without subschemas: constants, bounds, `multipleOf` and `pattern`.
+//! The part of the JSON Schema compatibility check that handles the keywords without subschemas: `enum`,
+//! `const`, bounds, `multipleOf` and `pattern`.
+//!
+//! Its input is a subschema of the reader and a *case*: a set of values of one JSON type that the writer's
+//! schema allows, given as a list of subschemas that they all match, and possibly narrowed to a single
+//! constant. To *prove* a keyword of the reader is to show that every value of the case satisfies it, as
+//! `maxLength: 5` in the writer does for `maxLength: 10` in the reader. A keyword that cannot be proven is
+//! reported as an incompatibility.
+//!
+//! A [`Bound`] stores an upper bound as a lower bound of the negated value, so that the greater of two bounds
+//! is always the tighter one.
 
 use serde_json::Value;
 

@@ -1,5 +1,15 @@
-//! Turns the declarations of one file into types. It only rejects declarations that would make the meaning of
-//! payloads ambiguous.
+//! Adds the messages and enums of one parsed `.proto` file to the schema's type table. The linker calls this
+//! for each file after its imports, and for the schema's own file last.
+//!
+//! A field may refer to a type that is declared later, so the work is done in phases:
+//!
+//! 1. `declare` gives every message and enum an index, and registers its name.
+//! 2. `define` resolves the types of each message's fields.
+//! 3. `extend` adds each extension as a field to the message that it extends, which may be in another file.
+//! 4. `finish` builds the payload validation rules of every new or extended message.
+//!
+//! The checks are more permissive than those of protoc, because schemas that other registries have stored
+//! must remain usable. For example, a field number may be used twice.
 
 use std::{
     collections::{BTreeSet, HashSet},

@@ -1,8 +1,17 @@
-//! Prints the body of a file or a message in an order that preserves the indexes of its messages.
+//! Prints the body of a `.proto` file or message in an order that preserves the indexes of its messages.
 //!
-//! Records refer to a message by its index, and a map or group field implicitly declares a message at the
-//! position of the field. To keep the order of all messages, the explicitly declared ones are therefore
-//! printed between such fields.
+//! A Kafka record identifies its Protobuf message type by its index among the declared messages, so printing
+//! must not reorder them. A map or group field implicitly declares a message at the position of the field.
+//! For example, in `message A {} map<string, A> m = 1; message B {}`, the order is `A`, `MEntry`, `B`, and
+//! printing all fields first would move `MEntry` to the front.
+//!
+//! The printer therefore works in three steps:
+//!
+//! 1. It matches each map or group field with the message that the field declares. The remaining
+//!    (*unclaimed*) messages were declared explicitly.
+//! 2. It queues the explicit messages in their original order, with a placeholder for each implicit one.
+//! 3. Before a field that declares a message, it prints the queue up to the next placeholder. What is left of
+//!    the queue comes after all fields and extensions.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -154,6 +163,7 @@ impl Printer<'_> {
                 self.message(scope, &format!("message {}", message.name), message)?;
             }
         }
+        // A message cannot be declared inside a oneof, so just drop the placeholders of its other fields.
         for _ in 1..count {
             self.linker.names.charge_steps(queue.len() / 16)?;
             queue.iter().position(Option::is_none).and_then(|place| queue.remove(place));

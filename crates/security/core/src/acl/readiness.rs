@@ -1,8 +1,17 @@
-//! Decides when the ACLs of a metadata image are complete, so that the authorizer may use them.
+//! Decides when a node that has just started may begin to authorize requests with the ACLs in its metadata.
 //!
-//! A new controller must catch up with the metadata log first, because it would otherwise mistake the
-//! beginning of the log for a cluster without ACLs. A restarted controller, however, immediately uses the
-//! ACLs in its own log, so that a quorum can restart even if its nodes are not super users.
+//! A node builds its metadata image by replaying the metadata log, so an early image may lack ACLs. Until
+//! [`AclReadiness::is_complete`] is true, the authorizer therefore allows only super users. The ACLs count as
+//! complete once the image has a `metadata.version` and one of these has happened:
+//!
+//! - The image contains the controller registration that this process sent after startup. A new controller
+//!   waits for this, because it would otherwise mistake the beginning of the log for a cluster without ACLs.
+//! - The caller knows that the image is up to date, because this node has become the active controller or its
+//!   broker has registered, and calls [`AclReadiness::mark_caught_up`].
+//! - The very first image already has a `metadata.version`, which means that the node has restarted with its
+//!   own copy of the log. It uses those ACLs immediately, because controllers that are not super users could
+//!   otherwise not authorize each other's requests to elect a leader.
+//! - The `metadata.version` predates controller registrations, so there is nothing to wait for.
 
 use ottla_metadata::{Image, feature::METADATA_VERSION};
 

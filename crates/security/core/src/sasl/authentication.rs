@@ -4,6 +4,17 @@
 //! handshake, the tokens are raw frames without a request header (KIP-43). With version 1, they are wrapped
 //! in SaslAuthenticate (KIP-152). If the session has a limited lifetime, the client re-authenticates before
 //! it expires, starting with another SaslHandshake (KIP-368).
+//!
+//! The connection's handler asks [`Authentication::stage`] how to interpret the next frame, and calls the
+//! method that advances the state:
+//!
+//! | Stage | Method | Next stage |
+//! |---|---|---|
+//! | `Handshake` | `handshake` | `RawToken` after version 0, otherwise `Token` |
+//! | `RawToken`, `Token` | `token` | unchanged until the mechanism has finished, then `Requests` |
+//! | `Requests` | `begin_reauthentication` | `Handshake`, during which the old session is kept |
+//!
+//! A *token* here is any SASL message, whose contents only the mechanism (`Exchange`) understands.
 
 use ottla_config::{SaslListener, SaslMechanism};
 use ottla_types::Millis;

@@ -1,4 +1,15 @@
 //! The client side of a SASL exchange, with which this process authenticates to a node.
+//!
+//! A constructor returns the first message. The caller sends it, passes each response of the server to
+//! [`Client::answer`], and sends what that returns, until it returns `None`. The states depend on the
+//! mechanism:
+//!
+//! - PLAIN has a single message, so it begins in `Last`.
+//! - SCRAM begins in `First`, where it answers the server's salt and nonce with the proof of the password. In
+//!   `Proven`, it checks that the server knows the credential too.
+//! - OAUTHBEARER begins in `Token`, and succeeds on an empty response. Any other response is an error, which
+//!   the client must acknowledge before the exchange fails (`Refused`).
+//! - GSSAPI stays in `Ticket`, and leaves the steps to `gssapi::Client`.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,19 @@
 //!
 //! webpki is called directly because rustls' verification functions ignore the key usage of issuers, and
 //! cannot be configured to accept the same extended key usages as Java.
+//!
+//! Certificates that work with Kafka must also work here, but webpki rejects a few things that Java accepts,
+//! such as `CA:TRUE` in a peer's own certificate. [`verify`] therefore takes these steps during a handshake:
+//!
+//! 1. webpki searches for a path through the certificates that the peer has sent.
+//! 2. If that fails, it searches again through *adapted copies*, in which those things are patched out.
+//!    Signatures are still verified against the original bytes.
+//! 3. In both searches, each path that webpki proposes must also pass `PathSearch::check`: its issuers must
+//!    be CAs, their name constraints must hold, and no certificate may be revoked.
+//! 4. Finally, the key size of the peer's certificate is checked and, for a client, its usage extensions.
+//!
+//! The peer is not authenticated yet, so the two searches share one `Budget`, which limits the number of
+//! steps and signature verifications that its chain can cause.
 
 use std::{cell::Cell, ptr};
 
@@ -32,7 +45,8 @@ const FOR_SERVERS: [KeyPurposeId<'static>; 2] =
 /// Smallest size of an encoded RSA key of 2048 bits, in bytes. ring refuses the signatures of shorter keys.
 const MIN_RSA_KEY_BYTES: usize = 268;
 
-/// webpki calls this for each certificate that it adds to a path.
+/// webpki calls this for each certificate that it adds to a path, so besides checking the extended key usage,
+/// it counts the steps of the search.
 impl ExtendedKeyUsageValidator for &PathSearch<'_> {
     fn validate(&self, purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
         if !self.budget.step() {
@@ -70,7 +84,8 @@ pub(super) fn verify(
     let constraints = search
         .run(chain.end_entity, chain.intermediates, None)
         .or_else(|refused| search.run_adapted(refused))?;
-    // The handshake would fail later, with an error that hides the cause.
+    // Reject a short key here, because the handshake would otherwise fail later with an error that hides the
+    // cause.
     if PublicKey::of(chain.end_entity).is_some_and(|key| is_short(&key)) {
         return Err(refusal("its RSA key has fewer than 2048 bits. Create a longer key"));
     }
@@ -101,11 +116,15 @@ impl PathSearch<'_> {
         if !all.iter().any(AdaptedCertificate::is_changed) {
             return Err(refused);
         }
+        // A signature is verified against the original that a copy leads back to, so that original must be
+        // unambiguous.
         if has_colliding_copies(&all) {
             return Err(explain(webpki::Error::InvalidSignatureForPublicKey, chain, trust));
         }
         let intermediates: Vec<_> = all[1..].iter().map(|one| CertificateDer::from(&*one.copy)).collect();
         let constraints = self.run(&all[0].copy, &intermediates, Some(&all[..]))?;
+        // The peer's own certificate is a CA certificate, whose key may be restricted to signing
+        // certificates.
         if all[0].hides_ca && !may_sign_handshakes(chain.end_entity) {
             return Err(refusal(
                 "it has CA:TRUE, and its key usage lacks digitalSignature. Issue it with that usage",

@@ -1,5 +1,12 @@
-//! Verifies the signatures of one chain on behalf of webpki. It limits the work that a peer's chain can
-//! cause, and checks signatures against the original certificates when webpki was given adapted copies.
+//! Wraps the signature algorithms that webpki uses while it searches for a path from a peer's certificate to
+//! a trusted CA. The wrapper, [`BudgetedAlgorithm`], has two jobs:
+//!
+//! - It limits the work that the chain of an unauthenticated peer can cause, by counting it in a [`Budget`].
+//!   *Slow* algorithms, which are those that ring lacks, such as P-521, have a lower limit of their own.
+//! - It makes signatures verifiable in *adapted copies*. If webpki rejects a chain, `chain.rs` searches a
+//!   second time with copies of the certificates, in which the features that only Java accepts are patched
+//!   out. Patching invalidates the issuer's signature, so the wrapper verifies the original bytes instead of
+//!   those that webpki passes in.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -9,7 +16,8 @@ use super::adapted::AdaptedCertificate;
 use crate::algorithms;
 
 /// Maximum number of signatures verified for one chain; any further ones are treated as invalid. webpki has
-/// the same limit, but applies it to each of the two searches separately.
+/// the same limit, but would apply it separately to the search with the originals and to the one with the
+/// copies.
 const MAX_SIGNATURES: usize = 100;
 
 /// Maximum number of signatures verified with slow algorithms for one chain; any further ones are treated as

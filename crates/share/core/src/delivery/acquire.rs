@@ -1,13 +1,26 @@
-//! Acquires records for a member, one log batch at a time.
+//! Chooses the records that a ShareFetch request gets from one share partition, and locks them for the
+//! member.
 //!
-//! The driver gets an offset from [`SharePartition::next_batch_request`], reads the batch at that offset from
-//! the log, and passes it to [`SharePartition::offer`]. This way it only reads batches that have deliverable
-//! records, and a record is never acquired unless its batch has been read (KAFKA-19808). Other calls may come
-//! between the two, because the driver reads the log without holding the share partition's mutex.
+//! The share partition has no access to the log, so the driver (`ottla-share-manager`) creates an
+//! [`Acquisition`] and repeats these steps:
+//!
+//! 1. [`SharePartition::next_batch_request`] names the next offset that is worth reading, or ends the fetch.
+//! 2. The driver reads the batch at that offset. It does not hold the share partition's mutex meanwhile, so
+//!    other calls may change the state.
+//! 3. [`SharePartition::offer`] adds the batch's new records to the in-flight window, and locks the
+//!    deliverable ones. A record is thus never acquired unless its batch has been read (KAFKA-19808).
+//!
+//! A record is *open* from the time it enters the window until it is acknowledged or archived and the share
+//! coordinator has persisted that.
+//!
+//! With per-key ordering, an Ottla extension, a record is *blocked* while an earlier record with the same key
+//! is open. Keys are not persisted, so step 2 also reads them from the batch. They are known up to the offset
+//! `known_end`, and no later record is delivered.
 //!
 //! A *poison record* makes its consumer fail, which also uses up a delivery attempt of every record that was
-//! fetched with it. Fetches are therefore *narrowed* to fewer records as the delivery count approaches the
-//! limit, and a narrowed last attempt contains a single record.
+//! fetched with it. Once records have used about half of their attempts, they are *suspects*, and their
+//! fetches are *narrowed*: each further attempt gets half as many records, and the last one gets a single
+//! record.
 
 use std::{ops::Range, sync::Arc};
 
@@ -200,12 +213,14 @@ impl SharePartition {
             self.skip(request.from..first_record);
         }
         if batch.is_hidden {
-            // The batch's records may be held, but they block no key.
+            // Members may already hold records of this batch, which `skip` has left open. Register the batch
+            // without keys, so that `known_end` moves past it and its records block no others.
             self.learn_keys(request.from, &BatchKeys { offsets: batch.offsets.clone(), hashes: Vec::new() });
             return false;
         }
-        // A loaded state can end in the middle of the batch. Learn those keys first, because records that
-        // turn out to be blocked free capacity for the remainder of the batch.
+        // A window that was loaded from the share coordinator can end in the middle of the batch. Register
+        // the keys of that part first, because blocked records do not count against the lock limit, which
+        // leaves capacity for the remainder of the batch.
         if let Some(keys) = batch.keys.as_ref().filter(|keys| keys.offsets.start < self.records.end()) {
             self.learn_keys(request.from, keys);
         }
@@ -269,9 +284,11 @@ impl SharePartition {
     /// Returns the delivery count from which fetches of the record at `offset` are narrowed to fewer records.
     fn narrowing_threshold(&self, offset: Offset) -> i16 {
         let limit = self.settings.delivery_limit;
-        // Kafka never narrows a second delivery, even if it is the last one, and its tests rely on that for
-        // released records. This is safe for them, because a record that was explicitly released has not
-        // crashed its consumer.
+        // With a low delivery limit, the threshold would already apply to the second delivery. Kafka never
+        // narrows that one, and its tests rely on this for released records. The exception is safe for them,
+        // because a record that was explicitly released has not crashed its consumer. It is not made for
+        // records whose lock expired or whose session closed (those below `unacknowledged_end`), nor for
+        // groups with a retry backoff or per-key ordering.
         let narrows_second = self.settings.lets_records_wait() || offset < self.unacknowledged_end;
         (limit - limit / 2).max(if narrows_second { 1 } else { 2 })
     }
@@ -333,6 +350,8 @@ impl SharePartition {
     fn narrow(&mut self, fetch: &mut Acquisition, offset: Offset, count: i16, batch_length: i64) -> bool {
         let threshold = self.narrowing_threshold(offset);
         let suspects = (count >= threshold).then_some(count);
+        // The first records decide what a fetch contains: either no suspects, or only suspects with the same
+        // delivery count.
         if !fetch.acquired.is_empty() || suspects.is_none() {
             return fetch.suspect_delivery_count == suspects;
         }
@@ -349,6 +368,8 @@ impl SharePartition {
         true
     }
 
+    /// Locks records for the member, with the new delivery count `count`. Locks are not persisted, so the
+    /// entry needs no state write.
     fn lock(&mut self, fetch: &mut Acquisition, offsets: Range<Offset>, count: i16) {
         let until = fetch.now.plus(self.settings.lock_ms.into());
         let lock = Lock { member: fetch.member.clone(), since: fetch.now, until };

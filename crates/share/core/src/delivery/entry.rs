@@ -1,4 +1,15 @@
-//! The state of one record.
+//! The state that the partition's leader keeps for one record in a share partition's in-flight window.
+//!
+//! An [`Entry`] combines three things:
+//!
+//! - The delivery [`State`]. A fetch takes an `Available` record to `Held` (Kafka's Acquired). Accepting it
+//!   makes it `Finished`. After a release or an expired lock it becomes `Available` again, by way of
+//!   `Waiting` if the group has a retry backoff. After a rejection or at the delivery limit it becomes
+//!   `Finished`, by way of `Archiving` if a dead letter must be written first.
+//! - The [`WriteStatus`], which goes from `Changed` through `Writing` to `Stored` as the share coordinator
+//!   persists the state. A record is only delivered again once its state is `Stored`.
+//! - Whether it is blocked by per-key ordering, which holds a record back until the earlier records with its
+//!   key are finished and that has been persisted.
 
 use std::sync::Arc;
 
@@ -95,7 +106,8 @@ impl Entry {
         }
     }
 
-    /// True if the record is inactive: no fetch, acknowledgement or state write can currently affect it.
+    /// True if the record is inactive: no fetch, acknowledgement or state write can currently affect it. Such
+    /// entries are kept in a separate map, which those operations do not have to scan.
     pub(super) fn is_inactive(&self) -> bool {
         self.write_status == WriteStatus::Stored
             && match self.state {

@@ -1,6 +1,13 @@
-//! Detects that the leader's in-memory share partition may be stale and must be reloaded. That is the case if
-//! another broker may have been the leader in the meantime, or if the persisted state was replaced or
-//! deleted.
+//! Detects that the leader's in-memory share partition may be stale and must be reloaded.
+//!
+//! The partition's leader reads the state from the share coordinator once, and afterwards works on its own
+//! copy. That copy can become stale in two ways:
+//!
+//! - Another broker was the leader in the meantime, and has delivered records. On each metadata change, the
+//!   driver calls [`SharePartition::continue_in`], which recognizes this by a skipped leader epoch.
+//! - An administrator has reset or deleted the persisted state, of which the leader is not told. The driver
+//!   therefore periodically calls [`SharePartition::confirmed`], requests a summary of the state from the
+//!   share coordinator, and passes both results to [`SharePartition::is_replaced`].
 
 use ottla_share_state::{StateSummary, errors::is_retriable};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
@@ -11,6 +18,7 @@ use super::SharePartition;
 #[derive(Clone, Copy, Debug)]
 pub struct ConfirmedState {
     start: Offset,
+    /// True if the persisted state had acknowledged or archived records beyond its start offset.
     has_finished: bool,
 }
 
@@ -33,9 +41,13 @@ impl SharePartition {
         ConfirmedState { start: self.stored_start, has_finished: self.has_stored_finished }
     }
 
-    /// True if the share coordinator's response shows that the persisted state was replaced or deleted. A
-    /// group that was deleted and recreated may have the same state epoch and start offset as before, and is
-    /// recognized by having no finished records.
+    /// True if the share coordinator's response shows that the persisted state was replaced or deleted: the
+    /// error is not retriable, the state epoch differs, or the start offset cannot come from this leader's
+    /// writes. Those writes may continue during the check, so any start offset from the one in `before` to
+    /// the last one sent is plausible.
+    ///
+    /// A group that was deleted and recreated may have the same state epoch and start offset as before. It is
+    /// recognized because the finished records beyond that start offset have disappeared.
     #[must_use]
     pub fn is_replaced(&self, before: ConfirmedState, summary: Result<StateSummary, ErrorCode>) -> bool {
         let stored = match summary {

@@ -1,8 +1,18 @@
-//! The state of every record in the in-flight window.
+//! Stores the state of every record in a share partition's in-flight window, which reaches from the first
+//! open record to the last one that was admitted for delivery. A record is *open* until it is finished
+//! (acknowledged or archived) and the share coordinator has persisted that.
 //!
-//! Consecutive records with equal state are stored as one range, so no operation's cost depends on the length
-//! of a range. Records that are finished, backing off or blocked by their key can far outnumber the active
-//! ones, so they are kept in a second map that fetches and state writes do not iterate over (ADR 0063).
+//! With Ottla's retry backoff and per-key ordering, any number of records can finish or wait behind one slow
+//! record, so the window can be far longer than in Kafka. Two measures keep operations cheap (ADR 0063):
+//!
+//! - Consecutive records with an equal [`Entry`] are stored as one range, so no operation's cost depends on
+//!   the length of a range.
+//! - The ranges are divided between two maps. A record is *inactive* if its state is persisted and it is
+//!   finished, backing off, or blocked by an earlier record with its key. All others are *active*, and
+//!   fetches, acknowledgements and state writes iterate only over those.
+//!
+//! Entries are changed through `Records::replace`, which moves them between the maps and maintains the
+//! counts.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -221,6 +231,7 @@ impl Records {
         let wake = |entry: &Entry| {
             matches!(entry.state, State::Waiting(until) if until <= now).then(|| entry.with(State::Available))
         };
+        // A backoff that is not persisted yet is still in the active map, and has no entry in `waits`.
         self.update_active(ALL, wake);
         while self.first_wait().is_some_and(|until| until <= now)
             && let Some((_, start, end)) = self.waits.pop_first()

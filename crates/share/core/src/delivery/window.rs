@@ -1,13 +1,20 @@
-//! Limits how far deliveries run ahead of the first unfinished record (ADR 0063).
+//! Limits the in-flight window of a share partition, that is, how far deliveries run ahead of the first
+//! unfinished record (ADR 0063). A fetch checks these limits before it *opens* a log batch, which adds the
+//! batch's records to the window.
 //!
-//! Besides the group's lock limit and the broker's memory, the window is limited by the persisted state,
-//! which can hold only a bounded number of state batches. It needs one batch for each range of finished
-//! records, and at most one for each open record that has been delivered. Only a first delivery can increase
-//! that sum, so checking it there guarantees that the state can always be persisted.
+//! In Kafka, the window spans at most `share.partition.max.record.locks` offsets, so one slow record stalls
+//! the partition. That is also the default here. A group can instead count only its open (unfinished)
+//! records, which it always does if it uses a retry backoff or per-key ordering. The lock limit then applies
+//! to the *active* records: the open ones that wait neither for a backoff nor for an earlier record with
+//! their key. Because the window can now be arbitrarily long, it needs further limits:
 //!
-//! To *open* a log batch is to add its records to the in-flight window. An open record is *active* unless it
-//! waits for a retry backoff or for an earlier record of its key. A *key run* is a range of consecutive
-//! records with the same key, which per-key ordering tracks as one entry.
+//! - The share coordinator can persist only a bounded number of *state batches* (offset ranges with one state
+//!   and delivery count). It needs one for each range of finished records, and at most one for each open
+//!   record that has been delivered. Only a first delivery can increase that sum, so checking it there
+//!   guarantees that the state can always be persisted.
+//! - Per-key ordering keeps one entry for each *key run*, a range of consecutive records with the same key.
+//!   The key runs and the records that wait for their key are limited in number.
+//! - When the broker has no more memory for waiting records, they count against the lock limit again.
 
 use ottla_share_state::state::MAX_BATCHES;
 use ottla_types::Offset;
@@ -72,7 +79,8 @@ impl SharePartition {
     #[must_use]
     pub fn memory(&self) -> usize {
         let stats = self.stats();
-        // Later fetches read the keys of a loaded state regardless of free memory, so count them in advance.
+        // Keys are not persisted. After a load, fetches must read the keys of all open records even if no
+        // memory is free, so count that memory in advance.
         let lacks_keys = self.keys.as_ref().is_some_and(|keys| self.first_open(keys.known_end).is_some());
         let expected_runs = if lacks_keys { stats.open.min(MAX_STATE_ENTRIES) as usize } else { 0 };
         (stats.ranges + self.key_runs().max(expected_runs)) * ENTRY_BYTES

@@ -1,4 +1,18 @@
-//! Prepares the state writes to the share coordinator and the dead letters, and applies their results.
+//! Prepares the two kinds of writes of a share partition, and applies their results. The driver
+//! (`ottla-share-manager`) performs the I/O in between.
+//!
+//! A *state write* (WriteShareGroupState) persists the outcomes of deliveries at the share coordinator:
+//!
+//! 1. An acknowledgement or an expired lock marks the entries of its records as `Changed`.
+//! 2. [`SharePartition::take_write`] collects all such entries, and marks them as `Writing`.
+//! 3. [`SharePartition::on_write_finished`] marks them as `Stored`, or after a failure as `Changed` again.
+//!
+//! A record stays *open*, and keeps its place in the in-flight window, until it is finished (acknowledged or
+//! archived) and step 3 has confirmed that.
+//!
+//! A *dead letter* is written for a record in the state `Archiving`. [`SharePartition::dead_letters`] lists
+//! the record once that state is persisted, and after the write to the dead-letter topic,
+//! [`SharePartition::archive`] finishes it, which leads to another state write.
 
 use std::ops::Range;
 
@@ -52,7 +66,8 @@ impl SharePartition {
         let is_unfinished = |entry: &Entry| !matches!(entry.state, State::Finished(_));
         let start = self.records.first(self.records.start(), is_unfinished).unwrap_or(end);
         let mut batches = Vec::new();
-        // Finished records count as open until this write has stored them.
+        // Count the finished records beyond the new start offset. This line counts the persisted ones, and
+        // the loop adds the others, which still count as open.
         let mut finished = end - start - open;
         for (offsets, entry) in self.records.active_within(self.records.unstored()) {
             finished += if is_unfinished(entry) { 0 } else { length(&offsets) };
@@ -128,7 +143,8 @@ impl SharePartition {
     }
 
     fn batch_of(&self, offsets: Range<Offset>, entry: &Entry) -> StateBatch {
-        // The window can still be long after the settings that allowed this have been turned off.
+        // If the window can be long, merge the finished ranges to keep the persisted state small. The window
+        // can still be long after the settings that allowed this have been turned off.
         let may_be_long = self.settings.has_unbounded_span()
             || self.records.end() - self.records.start() > MAX_ACTIVE_RECORDS;
         let state = match entry.state {

@@ -1,6 +1,18 @@
-//! The background tasks of a loaded share partition, which write its state and its dead letters, and check
-//! whether the share coordinator's state was replaced. Each runs only while it has work, and never twice
-//! concurrently.
+//! The background tasks that do the I/O of a loaded share partition, whose state machine (`core`) does none.
+//!
+//! `start_tasks` is called after every change of the state, and starts those of these tasks that have work
+//! and are not running yet:
+//!
+//! - `write_state` persists the outcomes of deliveries at the share coordinator, and then completes the
+//!   acknowledgement requests that wait for them.
+//! - `write_letters` writes the dead letters of records that were rejected or have reached the delivery
+//!   limit, and then archives those records.
+//! - `compare_state` runs a *check*: it asks the share coordinator whether an administrator has reset or
+//!   deleted the state, and if so, closes the share partition so that the next fetch reloads it. Deliveries
+//!   pause during a check, and `write_state` is not started.
+//!
+//! The timer also starts `check_member`, because Ottla can extend a member's locks automatically
+//! (`ottla.share.record.lock.max.ms`), which must end when the member leaves the group.
 
 use std::sync::Arc;
 
@@ -53,8 +65,8 @@ impl LoadedSharePartition {
                 state.core.on_write_finished(result.is_ok());
             };
             if self.change(end).is_none() {
-                // The share partition was closed, and its successor may have read the state before this
-                // write.
+                // The share partition was closed during the write. It may have been loaded again before the
+                // write arrived, and would then redeliver the records, so do not report success.
                 return confirm(confirmations, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
             let Err(error) = result else {
@@ -89,9 +101,11 @@ impl LoadedSharePartition {
         }
     }
 
-    /// Returns the log's leader epoch history. It is cached, so that the replica is locked only once per
-    /// leader epoch. A mirrored partition bypasses the cache, because it can gain epochs from its source at
-    /// any time.
+    /// Returns the log's recent leader epochs. They are stored with the state, so that a later load can
+    /// detect that the log has lost records to which the state refers (ADR 0070).
+    ///
+    /// The result is cached, so that the replica is locked only once per leader epoch. A mirrored partition
+    /// bypasses the cache, because it can gain epochs from its source at any time.
     fn history(&self) -> Result<LeaderEpochHistory, ErrorCode> {
         let cached = lock(&self.state).as_ref().and_then(|state| state.history.clone());
         if let Some((epoch, history)) = cached

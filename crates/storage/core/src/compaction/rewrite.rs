@@ -1,4 +1,17 @@
-//! The two passes of a cleaning: indexing the keys, and deciding for each batch which records to retain.
+//! Decides which records log compaction retains. The cleaner thread reads the segments, passes each batch to
+//! a [`Cleaning`], and writes the results to new segments.
+//!
+//! The first pass ([`Cleaning::index`]) records the last offset of each key in the dirty part of the log. The
+//! second pass ([`Cleaning::clean`]) goes through the log from its start and, as in Kafka, removes:
+//!
+//! - records whose key has a later record, and records without a key;
+//! - the batches of aborted transactions;
+//! - tombstones, and *obsolete* markers (those whose transaction has no batches left). These go in two steps,
+//!   so that consumers have time to see them: one cleaning writes a *delete horizon* into the batch header,
+//!   `delete.retention.ms` ahead, and a cleaning after that time removes them (KIP-534).
+//!
+//! A batch that loses all its records stays as an empty header if the log still needs that header, for
+//! example for the producer's last sequence number.
 
 use std::collections::HashMap;
 
@@ -323,8 +336,9 @@ impl Cleaning {
         if header.records_count == 0 {
             return Ok(true);
         }
-        // A producer reset marker never becomes obsolete, because batches of the producers that it resets can
-        // stay in the log forever.
+        // A producer reset marker is a special abort marker that makes replicas forget all producers below
+        // some id, at the cutover of a mirror topic. It never becomes obsolete, because batches of those
+        // producers can stay in the log forever.
         if reset_limit(header.producer_id, header.producer_epoch).is_some() {
             return Ok(false);
         }

@@ -1,8 +1,9 @@
 //! The producer reset marker, which makes all replicas forget the producers below a given id (docs/adr/0079).
 //!
-//! The producer ids in a mirror topic come from the source cluster, and can collide with ids that this
-//! cluster issued earlier. The cutover therefore ends with this marker. It is encoded as an abort marker of a
-//! reserved producer id that no cluster issues, so Kafka and clients ignore it.
+//! A mirror topic is a copy of a topic in another cluster, so its producer ids come from that cluster and can
+//! collide with ids that this cluster issued earlier. The cutover, which makes the topic writable, therefore
+//! ends with this marker. It is encoded as an abort marker of a reserved producer id that no cluster issues,
+//! so Kafka and clients ignore it.
 
 use ottla_types::{ProducerEpoch, ProducerId};
 

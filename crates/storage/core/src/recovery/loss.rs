@@ -1,4 +1,14 @@
-//! The ways in which a replica can lack records that it had synced (docs/adr/0081).
+//! The ways in which a replica can lack records that it had already synced to disk, for example because files
+//! were deleted or the disk was replaced (docs/adr/0081).
+//!
+//! Startup detects this by comparing the segment files with the log's *checkpoint*, a description of them in
+//! the index store (RocksDB). Such a replica is *incomplete*, and electing it could lose committed records.
+//! Its [`LogLoss`] is therefore stored across restarts, and reported to the controller in heartbeats.
+//!
+//! Depending on the kind of loss, the replica also marks itself *ineligible*, so that it is not elected
+//! automatically, and *resyncs*, which means that it replicates the partition again from the leader. If no
+//! replica has the records, an operator can accept the loss with a *salvage*, which puts empty batches in
+//! their place.
 
 use bytes::{Buf, BufMut};
 use ottla_types::Offset;
@@ -37,8 +47,11 @@ impl LogLoss {
     /// Combines the stored loss with the one found during startup, for a log that begins at `log_start`.
     pub fn merge(stored: Option<Self>, found: Option<Self>, log_start: Offset) -> Option<Self> {
         match (stored, found) {
+            // Startup leaves the files of a closed log unchanged, so it finds that loss again unless they
+            // have been restored.
             (None | Some(Self::Closed { .. }), _) | (_, Some(Self::Closed { .. })) => found,
-            // A log that lacks both its start and its end is not a prefix of the partition.
+            // A log that lacks both its start and its end is not a prefix of the partition, so `End` cannot
+            // describe it. `Salvaged` with the special gap `Offset::MAX` is used instead.
             (Some(Self::End | Self::Salvaged { .. }), Some(Self::Start { former_start }))
             | (Some(Self::Start { former_start }), Some(Self::End)) => {
                 Some(Self::salvaged(stored, Some(former_start), Offset::MAX))

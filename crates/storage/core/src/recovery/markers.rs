@@ -1,10 +1,19 @@
-//! Synthesizes the transaction markers that may have been lost in a gap, which is a range of lost offsets
-//! that a salvage fills after an operator has accepted the loss (docs/adr/0081).
+//! Synthesizes the transaction markers that may have been among a log's lost records (docs/adr/0081).
 //!
-//! Without its commit or abort marker, a transaction would take on the outcome of the producer's next
-//! transaction. A pass through the log therefore finds the transactions that are open at the start of each
-//! gap, and places synthetic markers at the gap's last offsets. A marker gets the outcome from the replica's
-//! producer snapshot if that is known, and otherwise aborts.
+//! When segment files are lost or corrupt and an operator accepts that (a *salvage*), each range of lost
+//! offsets (a *gap*) is filled with an empty batch, so that the other records keep their offsets. If a gap
+//! contained a commit or abort marker, however, its transaction would take on the outcome of the producer's
+//! next transaction, which could commit aborted records. Synthetic markers are therefore placed at the gap's
+//! last offsets:
+//!
+//! 1. The caller passes the surviving batches to [`LostMarkers::record`], which finds the transactions that
+//!    are open at the start of each gap, and each producer's next marker after the gap.
+//! 2. The caller looks up [`LostMarkers::offsets`] in the producer snapshot and the index of aborted
+//!    transactions that the replica stored before the loss, which gives the [`KnownOutcomes`].
+//! 3. [`LostMarkers::decide`] gives each transaction a marker with its known outcome, or else an abort
+//!    marker, unless the transaction is known to continue beyond the gap. Each marker needs an offset, so in
+//!    a small gap the most important ones come first (see `MarkerReason`).
+//! 4. [`placeholder_batches`] encodes the batches of each gap.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,8 +32,8 @@ pub struct KnownOutcomes {
     pub end: Offset,
     /// The snapshot of the producers.
     pub producers: ProducerTable,
-    /// The aborted transactions at [`LostMarkers::offsets`] that are in the index store instead of the
-    /// snapshot.
+    /// The aborted transactions at [`LostMarkers::offsets`] that are too old to be in the snapshot, and were
+    /// read from the index store (RocksDB).
     pub stored: Vec<AbortedTransaction>,
 }
 
@@ -80,6 +89,7 @@ struct OpenTransaction {
 /// first take priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum MarkerReason {
+    /// The transaction is known to have been aborted, and its marker is lost.
     Aborted,
     /// The outcome is unknown, and the next marker is missing or belongs to a later epoch.
     Unended,

@@ -1,4 +1,15 @@
-//! Accounts for the network buffers that cached batches keep alive.
+//! Accounts for the network buffers that the tail cache keeps alive. The tail cache holds the newest batches
+//! of a log directory in memory, for consumers that keep up.
+//!
+//! It does not copy a large batch, but keeps a slice of the Produce request or Fetch response in which the
+//! batch arrived. That slice keeps the whole buffer in memory, and other batches may share it. The caller of
+//! an append therefore passes a [`BufferPin`] for the buffer, and each cached slice holds a clone of it. From
+//! the time its first slice is cached, the buffer is counted once in each of two sums:
+//!
+//! - `total`, which is part of the cache's size and decides about evictions, until the last clone of the pin
+//!   is dropped.
+//! - [`BufferAccounting`], which also covers evicted batches in unsent responses, until the last reference to
+//!   the buffer's [`BufferGuard`] is dropped.
 
 use std::sync::{
     Arc, OnceLock,

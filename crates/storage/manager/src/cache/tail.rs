@@ -1,10 +1,20 @@
 //! The tail cache, which keeps the most recent batches of all logs in a log directory in memory, for
 //! consumers that keep up.
 //!
-//! All logs share one memory budget. The oldest batches are evicted first, and [`CacheSizer`] decides how
-//! much of the budget is used. Small batches are copied into chunks that the logs share, because a few bytes
-//! would otherwise keep a whole network buffer alive. The payload of a large batch is not copied, and remains
-//! a slice of its network buffer.
+//! Each log holds its own list of cached batches (its *tail*), and [`TailCache`] manages the memory budget
+//! that all logs share. [`CacheSizer`] decides how much of that budget is used. An append goes through three
+//! steps:
+//!
+//! 1. `prepare` builds the cache entries. Small batches are copied into chunks that the logs share, because a
+//!    few bytes would otherwise keep a whole network buffer alive. The payload of a large batch remains a
+//!    slice of its network buffer, and a [`BufferPin`] makes that buffer count once toward the cache's size.
+//! 2. The log adds the entries to its tail, and `record_added` puts the append into a queue for all logs.
+//! 3. `evict` takes the oldest appends from that queue until the cache is small enough, and the caller drops
+//!    their batches from the logs that it names.
+//!
+//! An unsent response can keep a chunk or buffer alive after its eviction. Each of them therefore has a
+//! [`BufferGuard`], which counts its bytes until the last user is gone, so that reads can bypass the cache
+//! when too much memory is held this way.
 
 use std::{
     collections::VecDeque,

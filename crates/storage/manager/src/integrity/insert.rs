@@ -1,4 +1,15 @@
-//! Writes a new segment in place of lost segment files (docs/adr/0081).
+//! Writes a new segment in place of lost segment files, before or between the remaining segments of a log
+//! (docs/adr/0081).
+//!
+//! Startup would take a range of offsets without a file for a loss of records. When those records cannot be
+//! recovered, the range is therefore filled with placeholders: an empty batch, and markers for the
+//! transactions that were open. This happens in two cases:
+//!
+//! - In a *salvage*, an operator has accepted that segments in the middle of a log are lost. It calls
+//!   `insert_segment` for each missing range.
+//! - A tiered log has lost its oldest local segments, and the remote segments end before the remaining ones
+//!   begin. The new leader closes that gap with [`Log::prepend`], and then serves the earlier offsets from
+//!   remote storage.
 
 use std::{fs, sync::Arc};
 
@@ -25,7 +36,7 @@ impl Log {
         if base == start {
             return Ok(());
         }
-        // A crash may have left the file of an earlier attempt.
+        // A crash may have left the file of an earlier attempt, which then lies below the log start.
         self.delete_below_start()?;
         self.insert_segment(batches)?;
         let mut state = self.reader.state.write();

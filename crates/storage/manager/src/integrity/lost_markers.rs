@@ -1,8 +1,15 @@
-//! Decides the outcome of transactions whose markers may have been among the records that a
-//! [salvage](super::salvage) discards. Each range of discarded offsets is a *gap*.
+//! Builds the batches that replace lost or corrupt records in a [salvage](super::salvage), in which an
+//! operator has accepted their loss. Each range of discarded offsets is a *gap*.
 //!
-//! Without its commit or abort marker, a transaction would take the outcome of its producer's next marker,
-//! which could commit aborted records. The salvage therefore writes synthetic markers into the gap.
+//! An empty batch is enough to keep the offsets of all other records. But a gap may have contained a commit
+//! or abort marker, without which a transaction would take the outcome of its producer's next marker, and
+//! that could commit aborted records. `gap_batches` therefore also puts synthetic markers into the gaps:
+//!
+//! 1. It replays the remaining batches, to find the transactions that are open at the start of each gap.
+//! 2. It looks up their outcomes in the producer snapshot and the aborted transactions that were saved in the
+//!    index store (RocksDB) before the loss.
+//! 3. [`LostMarkers`] chooses the markers, and aborts the transactions whose outcome is unknown. If a gap has
+//!    too few offsets for its markers, the salvage is refused.
 
 use std::ops::Range;
 

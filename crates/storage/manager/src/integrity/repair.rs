@@ -1,8 +1,15 @@
-//! Overwrites corrupt batches in place with copies from other replicas.
+//! Overwrites corrupt batches in place with copies from other replicas. The replica manager calls
+//! [`LogReader::repair`] after a read or the scrub (the periodic checksum verification) has found corruption,
+//! and supplies the function that fetches the copies.
 //!
-//! Another replica may have different bytes at the same offsets, for example after compaction. A copy is
-//! therefore only written if it matches the digest that the local index has for the [`Block`], which is the
-//! unit in which a segment is verified.
+//! Segments are verified and repaired in [`Block`]s. A block consists of the batches between two entries of
+//! the segment's index, and the index has a digest of their headers and checksums. Each block is repaired as
+//! follows:
+//!
+//! 1. Read it, and find the corrupt byte ranges (*spans*) in it.
+//! 2. Replace each span, in memory, with the batches that another replica has at those offsets.
+//! 3. Write the block back if its headers now match the digest. This check is needed because another replica
+//!    may have different bytes at the same offsets, for example after compaction.
 
 use std::{
     fs::File,
@@ -69,7 +76,7 @@ impl LogReader {
             .fold(RepairResult::All, RepairResult::max);
         let is_intact = block.is_intact(&bytes);
         // The block is also written if it was intact as read, because that read may have come from the page
-        // cache while the scrub saw different bytes on the disk.
+        // cache, while the scrub, which bypasses the cache, saw corrupt bytes on the disk.
         if is_intact || (bytes != local && block.has_intact_headers(&bytes)) {
             self.overwrite(view, block, &bytes)?;
         }

@@ -1,8 +1,18 @@
-//! Discards lost or corrupt records with an operator's consent, so that the rest of the log can be used
-//! (docs/adr/0081).
+//! *Salvages* a log: discards lost or corrupt records with an operator's consent, so that the rest of the log
+//! can be used (docs/adr/0081). This is the last resort when no other replica has the records. Consent is
+//! given by running `ottla storage salvage`, or by an unclean election.
 //!
-//! Empty placeholder batches replace the records, so that all other records keep their offsets. The log is
-//! then marked with [`LogLoss::Salvaged`], because it may differ from the logs of other replicas.
+//! Empty placeholder batches replace the records, so that all other records keep their offsets, and synthetic
+//! markers end the transactions whose own markers may be lost. The log is marked with [`LogLoss::Salvaged`],
+//! because it may now differ from the logs of other replicas. There are three operations:
+//!
+//! - [`Log::salvage`] handles missing files. If startup finds that the files contradict the log's checkpoint
+//!   (their description in RocksDB), it leaves them unchanged and uses an empty, *closed* log in their place.
+//!   The salvage examines the files again, writes a segment for each missing range, and opens the log.
+//! - [`Log::discard_corrupt_ranges`] handles corrupt batches in an open log, by copying their segment without
+//!   them.
+//! - [`Log::rewrite_leader_epoch`] follows when a salvaged log becomes the leader of other replicas. It makes
+//!   them notice the difference, and truncate their logs at the first discarded offset.
 
 use std::{fmt, ops::Range, sync::Arc};
 
@@ -64,11 +74,13 @@ impl Log {
         let config = loader.config();
         let (mut state, examined) =
             examine(shared, &LogLocation::of(self.partition()), self.topic_id(), &config)?;
-        // The new log stays closed for now, because no checkpoint may be written before its gaps are filled.
+        // The new log stays closed for now, which prevents checkpoints, because one that was written before
+        // the gaps are filled would describe them as normal.
         state.closed.clone_from(&self.reader.state.read().closed);
         let log = Self::new(shared, self.partition(), examined.topic_id, state, None, config);
         let result = log.fill_gaps(examined, loader, consent);
         if !matches!(result, Ok(true)) {
+            // Creating the new log has replaced this one in the directory's list of logs, so undo that.
             shared.register(&self.reader);
         }
         result
@@ -95,6 +107,9 @@ impl Log {
         }) {
             return Ok(false);
         }
+        // Store the loss before any file changes, so that a crash cannot leave a salvaged log that looks
+        // complete. The log may differ from other replicas from its first gap on, or from the first segment
+        // whose batches do not match the checkpoint.
         let earlier = self.reader.shared.stored_loss(self.partition(), self.topic_id());
         let loss = examined.plan.salvaged(earlier, self.log_end());
         self.set_loss(Some(LogLoss::salvaged(
@@ -104,6 +119,8 @@ impl Log {
         )))?;
         examined.cleanup.apply(&self)?;
         batches.iter().try_for_each(|batches| self.insert_segment(batches))?;
+        // The stored producer state includes the discarded batches and lacks the synthetic markers. Drop it,
+        // so that loading replays the whole log.
         examined.checkpoint.iter_mut().for_each(checkpoint::Checkpoint::forget_producers);
         examined.producer_scan.replay_end = self.log_end();
         self.reader.state.write().aborted_end = 0;
@@ -128,6 +145,7 @@ impl Log {
             return Ok(false);
         }
         self.set_loss(Some(LogLoss::salvaged(self.loss(), None, first.offsets.start)))?;
+        // The corruption may be a deleted segment file, which must exist for the rewrite.
         self.restore_files()?;
         let base = first.segment;
         self.rewrite(base, |reader, mut offsets, new| {
@@ -138,8 +156,9 @@ impl Log {
             }
             copy(reader, offsets, None, new)
         })?;
-        // Drop the snapshots, so that the next startup rebuilds the producer state from the changed log. They
-        // are kept while corruption remains, because further calls need them.
+        // Drop the producer snapshots that cover this segment, so that the next startup rebuilds the producer
+        // state from the changed log. They are kept while other segments are corrupt, because the calls for
+        // those need them to look up the outcomes of transactions.
         if self.reader.corruption().is_empty() {
             let mut state = self.reader.state.write();
             state.snapshots.truncate(base);

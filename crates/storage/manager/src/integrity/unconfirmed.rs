@@ -1,8 +1,16 @@
-//! Reads batches that no leader has confirmed, from a `-stray` directory or from a closed log, whose files
-//! contradict its checkpoint (docs/adr/0081).
+//! Finds batches for another replica that wants to repair its corrupt log, in files that a normal Fetch does
+//! not read (docs/adr/0081).
 //!
-//! These batches may be the last intact copy for a repair. Serving them is safe because the corrupt replica
-//! verifies them against its own index.
+//! Such batches are *unconfirmed*, because this replica does not know whether they were committed. They may
+//! still be the last intact copy, and can be in two places:
+//!
+//! - The partition's own directory, beyond the high watermark or in a *closed* log. A log is closed if
+//!   startup found files missing or changed, left the remaining ones untouched, and used an empty log in
+//!   their place.
+//! - A `-stray` directory, to which this replica moved its old segments before it replicated the log again.
+//!
+//! Neither closed logs nor stray segments have a loaded index, so the files are scanned directly. Serving
+//! these batches is safe because the corrupt replica only uses those that match the digests in its own index.
 
 use std::{
     fs::{self, File},

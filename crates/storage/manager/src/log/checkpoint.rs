@@ -1,8 +1,25 @@
-//! Encodes the state of a log as a checkpoint, and writes it to the RocksDB store.
+//! Encodes the state of one log as a checkpoint, and writes it to the log directory's RocksDB database (the
+//! *index store*, or just the store).
 //!
-//! A checkpoint saves recovery from scanning the whole log. It describes all written batches, including
-//! unsynced ones, but recovery trusts it only up to its recovery point, because a power failure or a failed
-//! sync may have lost later batches, and other batches may have replaced them.
+//! A [`Checkpoint`] is Ottla's own record, separate from Kafka's checkpoint files. It lists the log's
+//! offsets, segments and leader epochs, so that startup need not scan the whole log, and can tell when files
+//! are missing. It describes all written batches, including unsynced ones, but recovery trusts it only up to
+//! its recovery point, because a power failure or a failed sync may have lost later batches, and other
+//! batches may have replaced them.
+//!
+//! The same RocksDB write batch also stores:
+//!
+//! - The segment indexes. That of a sealed segment is written once. That of the active segment is stored in
+//!   *chunks*, so that a checkpoint only has to write its end.
+//! - Two producer snapshots, if they have changed: the latest one, and the latest one whose batches are all
+//!   synced, which stays valid after a power failure.
+//!
+//! The periodic checkpoint of a log directory calls [`stage`] for each changed log, commits the write batch,
+//! and then calls [`mark_committed`]. [`write_one`] does all three for a single log, for operations that
+//! cannot wait.
+//!
+//! The module also writes two of Kafka's files, `leader-epoch-checkpoint` and a producer snapshot, so that a
+//! Kafka broker can take over the directory.
 
 use std::{ops::Range, sync::Arc};
 
@@ -100,8 +117,9 @@ impl Checkpoint {
         }
     }
 
-    /// Returns the first offset that must be in a file, considering only the segments from index `index` on.
-    /// Skips segments that are empty, or that compaction was about to merge into an earlier one.
+    /// Returns the first offset that recovery must find in a segment file, considering only the segments from
+    /// index `index` on. Skips segments that are empty, or that compaction was about to merge into an earlier
+    /// one, because their files may be missing without any loss of records.
     pub(crate) fn next_needed(&self, index: usize) -> Offset {
         let needed = self.segments.iter().skip(index).find(|segment| segment.size != UNVERIFIED);
         needed.map_or(self.log_end, |segment| segment.base.min(self.log_end))
@@ -352,8 +370,8 @@ pub(crate) fn write_before_replacement(
 }
 
 /// Updates `leader-epoch-checkpoint`. Recovery can read the epochs of local records from their batches, so
-/// the file is only synced if the log has remote records. If the store is lost, nothing else shows that those
-/// exist.
+/// the file is only synced if the log has records in remote storage. If the store is lost, the epochs in this
+/// file are the only sign that those records exist.
 pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), StorageError> {
     // A truncation and a checkpoint may write the file concurrently, and the older content must not replace
     // the newer.
@@ -378,6 +396,8 @@ pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), StorageError> {
 /// takes over the directory rebuilds its producer state from the whole log. Without any snapshot, Kafka would
 /// assume that a cleanly closed log has no producers.
 pub(crate) fn leave_kafka_snapshot(reader: &LogReader) -> Result<(), StorageError> {
+    // A tiered log needs the real state at its local start instead, because transactions may have begun in
+    // the remote records.
     if reader.state.read().remote_start.is_some() {
         let is_there = reader.path().join(names::kafka_snapshot(reader.log_start())).exists();
         return if is_there { Ok(()) } else { reader.leave_remote_snapshot() };

@@ -1,4 +1,18 @@
-//! State that all logs of a log directory share.
+//! State that all logs of a log directory share. It is created when the directory is opened, and each log
+//! reaches it through its `shared` field.
+//!
+//! [`DirState`] holds:
+//!
+//! - The *index store* (`store`), a RocksDB database. For each log it has the segment indexes, the producer
+//!   snapshots, the log start offset, and a *checkpoint*, which describes the segments so that startup need
+//!   not scan them. If a log lacks records that it had synced, the store also has an entry for that *loss*.
+//! - The caches and throttles that share the disk and the memory among the logs: open files, the newest
+//!   batches (`tail`), read-ahead, write-back and background I/O.
+//! - The list of logs, and the state of Kafka's checkpoint files, each of which covers all logs of the
+//!   directory.
+//!
+//! Moving a log start or deleting a log does not sync the store by itself. Such changes go through
+//! `commit_to_sync`, and a later `sync_store` makes them durable, so that many logs can share one sync.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, VecDeque},
@@ -33,7 +47,7 @@ const SEALED_INDEXES: usize = 32;
 /// Maximum size in bytes of a producer snapshot that is written even if that uses the reserved disk space.
 const SMALL_SNAPSHOT: usize = 8 << 10;
 
-/// The stored record losses by partition, each with its topic id.
+/// The logs that lack records that they had synced, each with its topic id and the kind of loss.
 pub(crate) type Losses = HashMap<TopicPartition, (TopicId, LogLoss)>;
 
 /// State that all logs of a log directory share. `L` is the type of an open log, which is generic so that

@@ -1,9 +1,18 @@
-//! Stores the log start offset, which cannot be derived from the segments, together with the producer state
-//! and the remote leader epochs from before it.
+//! Stores the log start offset, together with the state that the deleted records would otherwise take with
+//! them.
+//!
+//! The log start can lie within a segment, so it cannot be derived from the files. Whenever it moves, a
+//! [`LogStart`] entry is written to the index store (the log directory's RocksDB database), from which
+//! startup reads it. The entry also has a snapshot of the producers before the log start, because their
+//! batches can no longer be replayed.
 //!
 //! A tiered log has two start offsets (docs/adr/0032). In this crate, "log start" is the first offset on the
-//! local disk, which Kafka calls the local log start offset. Records from the remote start up to the log
-//! start are only in remote storage.
+//! local disk, which Kafka calls the local log start offset, and the *remote start* is Kafka's log start
+//! offset. The records between the two are the *remote prefix*, which is only in remote storage, so the entry
+//! also holds their leader epochs.
+//!
+//! For such a log, the producer snapshot is additionally written to a `.snapshot` file in Kafka's format, for
+//! a Kafka broker that takes over the directory, and for recovery after the loss of the index store.
 
 use std::{fs, io, path::Path};
 
@@ -125,8 +134,9 @@ impl LogStart {
         if reader.shared.has_room_for_producers(self.producers.len()) {
             value.extend_from_slice(&self.producers);
         } else if self.remote.is_some() {
-            // A deletion must work on a full disk, so only the producers with open transactions are stored.
-            // After a restart, the others are treated as new producers (KIP-360).
+            // The disk is too full for the whole snapshot, but moving the log start must still work, because
+            // it frees space. Store only the producers with open transactions, whose records remain readable
+            // in remote storage. After a restart, the others are treated as new producers (KIP-360).
             let mut in_transactions = self.table();
             // These arguments make every producer without an open transaction count as expired.
             in_transactions.expire(Millis(i64::MAX), i64::MIN);

@@ -1,5 +1,19 @@
-//! Moves the local or the remote start of a log. [`log_start`](super::log_start) explains the two offsets,
-//! and keeps them in the index store.
+//! The operations that move the start of a log.
+//!
+//! A tiered log has two start offsets. In this crate, the *log start* is the first offset on the local disk
+//! (Kafka's local log start offset). The records from the *remote start* up to it are the *remote prefix*,
+//! which is only in remote storage. Without tiering, there is only the log start.
+//!
+//! - [`Log::advance_log_start`] deletes records, wherever they are, for retention and DeleteRecords.
+//! - [`Log::offload`] moves uploaded records from the local log into the remote prefix, for local retention.
+//! - [`Log::follow_start`] keeps a log that is being copied to another log directory in step with the
+//!   original.
+//! - [`Log::attach_remote_prefix`] puts a remote prefix before a log that has lost its oldest local segments.
+//! - [`Log::start_from`] empties a log, so that it continues after the remote records.
+//!
+//! Each writes a [`LogStart`] entry to the index store (RocksDB), with the offsets and with a snapshot of the
+//! producers before the log start, whose batches can no longer be replayed. Segments below the new log start
+//! are deleted by a separate call.
 
 use bytes::Bytes;
 use ottla_storage_core::RemotePrefix;
@@ -38,6 +52,7 @@ impl Log {
         if offset <= self.remote_start().unwrap_or(local) {
             return Ok(());
         }
+        // If only remote records are deleted, the local log start does not move, and keeps its snapshot.
         let producers = match offset < local {
             true => self.reader.producers_at_start()?.unwrap_or_default(),
             false => Bytes::copy_from_slice(producers),
@@ -110,6 +125,8 @@ impl Log {
         let start = start_after(prefix);
         let checkpointing = self.reader.shared.checkpointing.lock();
         let mut state = self.reader.state.write();
+        // The existing producer snapshots and aborted transactions were built without the prefix, so drop
+        // them, and begin again from the prefix's producers.
         state.snapshots.latest = None;
         state.snapshots.synced = None;
         state.snapshots.covers_log_end = false;

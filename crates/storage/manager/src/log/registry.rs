@@ -1,5 +1,21 @@
-//! Tracks the logs of a log directory, writes their offsets to Kafka's checkpoint files, and deletes the
-//! entries of removed logs from the directory's RocksDB store.
+//! Keeps the list of the logs in a log directory, and makes sure that a new log inherits nothing from an
+//! earlier log of the same partition.
+//!
+//! Some of a log's state lives outside its own directory, in two places that all logs of the log directory
+//! share:
+//!
+//! - "The store" is a RocksDB database with each log's checkpoint (its segments and offsets, for recovery),
+//!   indexes and producer snapshots.
+//! - Kafka's checkpoint files, such as `replication-offset-checkpoint`, have one line for each log. Each file
+//!   is rewritten as a whole, from the list in this module.
+//!
+//! Both are keyed by the partition's name, so the list follows a log through its life:
+//!
+//! 1. `forget_previous` runs before a log is created, and deletes whatever is left under its name.
+//! 2. `register` adds the log to the list when it is opened.
+//! 3. `unregister` keeps only its last offsets when it is closed, because the checkpoint files still need
+//!    them.
+//! 4. `forget` drops it from the list and from the store when it is removed.
 
 use std::sync::{Arc, Weak, atomic::Ordering};
 
@@ -21,9 +37,10 @@ impl CheckpointOffsets {
     fn of(reader: &LogReader) -> Self {
         let state = reader.state.read();
         if state.closed.is_some() {
-            // Recovery has refused to open this log, so keep the offsets that Kafka's checkpoint files had at
-            // startup. If the log has no checkpoint in the store, the next startup needs them to detect the
-            // loss again.
+            // Recovery found that synced records are missing, so it left the files unopened, and `state` is
+            // only an empty placeholder. Keep the offsets that Kafka's checkpoint files had at startup,
+            // because without a checkpoint in the store, the next startup needs them to detect the missing
+            // records again.
             let KafkaCheckpoints { recovery_points, log_starts, high_watermarks, cleaned } =
                 &reader.shared.kafka_checkpoints;
             let [recovery_point, log_start, high_watermark, cleaned] =
@@ -56,8 +73,9 @@ impl SharedDir {
         }
         match self.kafka_checkpoints.cleaned.get(reader.partition()) {
             Some(&offset) if offset <= reader.log_end() => reader.cleaned.store(offset, Ordering::Relaxed),
-            // Corruption has shortened the log, so the new records that reuse these offsets have not been
-            // cleaned.
+            // The log now ends before its cleaner offset, because corruption has shortened it. New records
+            // will reuse those offsets and must not count as cleaned, so the offset is dropped and the file
+            // is rewritten.
             Some(_) => self.cleaned_file.lock().outdated = true,
             None => {}
         }
@@ -77,8 +95,8 @@ impl SharedDir {
         open.iter().for_each(LogReader::mark_dirty);
     }
 
-    /// Removes a log from the list, and its entries from the store. Does nothing if a new log of the
-    /// partition uses them.
+    /// Removes a log from the list, and its entries from the store. Does nothing if a new log of the same
+    /// partition has been registered meanwhile, because the entries then belong to that log.
     pub(crate) fn forget(&self, reader: &Arc<LogReader>) -> Result<(), StorageError> {
         let partition = reader.partition();
         {

@@ -1,7 +1,14 @@
 //! State of an open log in memory: its segments, offsets, leader epochs and producer snapshots.
 //!
-//! "The store" is the log directory's RocksDB database ([`crate::store`]), to which checkpoints write this
-//! state.
+//! The log's *owner* is the code that holds the `Log` and writes to it, such as a replica. Readers share the
+//! [`LogState`] under a lock. A periodic *checkpoint* saves the state in "the store", the log directory's
+//! RocksDB database ([`crate::store`]), so that recovery only has to verify the batches after the recovery
+//! point.
+//!
+//! The owner also tracks the idempotent and transactional producers, and hands the log snapshots of that
+//! state, so that recovery only has to replay the batches after a snapshot. [`ProducerSnapshots`] keeps two
+//! of them: the newest one, and an older one whose batches are all synced to disk, because a power failure
+//! can lose batches that the newest one includes.
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
@@ -77,9 +84,10 @@ pub(crate) struct ProducerSnapshots {
     /// True if no batch of a producer with an id came after `latest`. That snapshot is then valid for the log
     /// end, too.
     pub(crate) covers_log_end: bool,
-    /// Counts the calls of [`forget_older`](Self::forget_older).
+    /// Counts the calls of [`forget_older`](Self::forget_older), so that a sync that began before such a call
+    /// does not bring a forgotten snapshot back.
     pub(crate) resets: u32,
-    /// Counts changes of the snapshots.
+    /// Counts changes of the snapshots. A checkpoint writes them only if this differs from `stored_version`.
     pub(crate) version: u32,
     /// The version in the store.
     pub(crate) stored_version: u32,
@@ -125,9 +133,10 @@ impl ProducerSnapshots {
         self.resets = self.resets.wrapping_add(1);
     }
 
-    /// After a sync, keeps the latest snapshot of `before`, a copy made before the sync, as the synced
-    /// snapshot. Under load, the latest snapshot is always newer than the recovery point, so
-    /// [`set`](Self::set) alone would never keep one.
+    /// Called after a sync with `before`, a copy of the snapshots from just before that sync. The batches of
+    /// its latest snapshot are now on disk, so that snapshot becomes the synced one. Under load, the latest
+    /// snapshot is always ahead of the recovery point when it is replaced, so [`set`](Self::set) alone would
+    /// never keep one.
     pub(crate) fn keep_synced(&mut self, before: Self) {
         let offset = |slot: &Option<(Offset, Bytes)>| slot.as_ref().map(|(offset, _)| *offset);
         let is_replaced = offset(&before.latest) < offset(&self.latest);
@@ -149,7 +158,8 @@ impl ProducerSnapshots {
         self.version = self.version.wrapping_add(1);
     }
 
-    /// Drops snapshots that cover batches at or after `end`.
+    /// Drops snapshots that cover batches at or after `end`. An empty snapshot is moved back to `end`
+    /// instead, because it also holds for every earlier offset.
     pub(crate) fn truncate(&mut self, end: Offset) {
         let truncate = |slot: Option<(Offset, Bytes)>| match slot {
             Some((offset, bytes)) if offset <= end => Some((offset, bytes)),
@@ -176,7 +186,8 @@ pub(crate) struct StoredIndexPrefix {
 #[derive(Debug)]
 pub(crate) struct LogState {
     pub(crate) log_start: Offset,
-    /// First offset of the records that precede the log in remote storage. The epochs reach back to it.
+    /// For a tiered log, the first offset in remote storage; `log_start` is the first one on the local disk.
+    /// `epochs` also covers the records between the two.
     pub(crate) remote_start: Option<Offset>,
     pub(crate) log_end: Offset,
     /// Segments in ascending order. There is always at least one, and the last one is active.
@@ -205,12 +216,13 @@ pub(crate) struct LogState {
     pub(crate) stored_index: Option<StoredIndexPrefix>,
     /// True after a failed write or sync. The log then accepts no more writes.
     pub(crate) write_failed: bool,
-    /// Known corrupt ranges, ordered by segment and position. No range is longer than a block.
+    /// Known corrupt ranges, ordered by segment and position. No range extends beyond the batches between two
+    /// index entries.
     pub(crate) corruption: Vec<CorruptRange>,
     /// The store has the aborted transactions whose markers are before this offset.
     pub(crate) aborted_end: Offset,
-    /// Set if the log's files contradict their checkpoint, and this state is only an empty placeholder for
-    /// them. Such a state is never checkpointed.
+    /// Set for a *closed* log: recovery found that synced records are missing from the files, and left them
+    /// unchanged. This state is then only an empty placeholder, and is never checkpointed.
     pub(crate) closed: Option<Box<ClosedLogInfo>>,
 }
 
@@ -218,9 +230,9 @@ pub(crate) struct LogState {
 /// checkpoint.
 #[derive(Clone, Debug)]
 pub(crate) struct ClosedLogInfo {
-    /// The epoch of their last batch, and the offset after it.
+    /// The leader epoch of the last batch in the files, and the offset after that batch.
     pub(crate) end: EpochEnd,
-    /// The size of their batches in bytes.
+    /// The size of all batches in the files, in bytes.
     pub(crate) size: u64,
     /// A description of the missing records.
     pub(crate) problem: String,

@@ -1,8 +1,20 @@
 //! Preserves segments that may hold the only copy of their records in `-stray` directories, which startup
 //! never deletes.
 //!
-//! For example, before a replica discards its log to resync from the leader, its segments are moved to such a
-//! directory as an [`OldLog`]. The caller later deletes it or leaves it to the operator.
+//! [`Log::keep_segments`] saves a range of segments for the operator, for example before a mirror truncates
+//! records that its source cluster may no longer have.
+//!
+//! [`Log::move_segments_to_stray`] prepares a *resync*, in which a replica that has lost records discards its
+//! log and replicates it again from the leader. The leader may turn out to lack some of the discarded
+//! records, so they are kept until the resync is over:
+//!
+//! 1. The segments move to a `-stray` directory. A marker file makes it an [`OldLog`], which
+//!    [`LogDir::old_logs`] finds again after a restart.
+//! 2. A [`LogLoss`] is written to the log directory's RocksDB store. This entry says which part of the log is
+//!    missing, so that the replica is still known to be incomplete after a restart.
+//! 3. The caller truncates the log, and replicates it again.
+//! 4. If the resync has replaced all records, the caller deletes the old log with [`LogDir::delete_old_log`].
+//!    Otherwise it leaves it to the operator with [`OldLog::keep`].
 
 use std::{
     fs,
@@ -141,16 +153,21 @@ impl Log {
                 format!("{} {} {epoch} {end_offset}\n", self.topic_id(), self.partition().partition);
             text::replace(&path.join(RESYNC_FILE), contents.as_bytes(), true)?;
         }
-        // Remove the files before the loss is stored, because `LogLoss::End` claims that the log is a prefix
-        // of the partition, which is not true of these files.
+        // Remove the files before the loss is stored. `LogLoss::End` means that the log is a valid prefix of
+        // the partition and lacks only its end, which is true of an empty log but not of these files.
         files.iter().rev().try_for_each(|file| remove_if_there(&file.path))?;
         text::sync_path(&self.reader.path())?;
-        // Keep the former start of an earlier loss, because until the truncation the checkpoint may still
-        // have the later log start that this loss caused.
+        // If the log had already lost its oldest segments, its checkpoint may keep the raised log start until
+        // the caller truncates it, so the log is not a prefix yet. `Salvaged` with a `gap` of `Offset::MAX`
+        // is the value for a log that lacks both its start and its end, and it remembers where the log used
+        // to start.
         self.set_loss(Some(match self.loss() {
             None | Some(LogLoss::End) => LogLoss::End,
             Some(earlier) => LogLoss::Salvaged { former_start: earlier.former_start(), gap: Offset::MAX },
         }))?;
+        // A closed log is an empty placeholder for files that recovery refused to open. Those files are gone
+        // now, so the high watermark and the cleaner offset that Kafka's checkpoint files have kept for them
+        // must not apply to new records.
         if self.reader.state.write().closed.take().is_some() {
             shared.high_watermarks_file.record_lowered(self.partition());
             shared.write_cleaned_if(|file| file.names.contains(self.partition()))?;

@@ -1,9 +1,27 @@
-//! Compares the files of a log with its last checkpoint, to find out whether records are missing.
+//! Compares the files of a log with what was known about it before the restart, to find out whether records
+//! are missing. `load` calls [`examine`] for each log at startup, and decides from the result whether to open
+//! the log.
 //!
-//! The checkpoint is trusted as far as it is valid, and the rest of the log is verified. If there is no valid
-//! checkpoint, because Kafka ran last or the RocksDB store was lost, the expected offsets come from Kafka's
-//! checkpoint files instead. No segment is truncated here: those changes are collected in a [`Cleanup`],
-//! which the caller applies only if it opens the log.
+//! A crash may lose unsynced records, and the log then simply ends earlier. If records before the recovery
+//! point are missing, that is a *loss* ([`LogLoss`]). To tell the two apart, recovery needs the offsets that
+//! the log must contain. They come from "the store", the log directory's RocksDB database, which has two
+//! entries for this:
+//!
+//! - The *checkpoint* lists the log's segments, leader epochs and recovery point.
+//! - The *log start entry* ([`LogStart`]) has the first local offset and, for a tiered log, describes the
+//!   earlier records that are only in remote storage.
+//!
+//! If there is no valid checkpoint, because Kafka ran last or the store was lost, the expected offsets come
+//! from Kafka's checkpoint files instead. The steps are:
+//!
+//! 1. List the files, and check that the checkpoint still applies to them.
+//! 2. Take back older segments that an operator has restored (`restored_segments`).
+//! 3. Work out the expected offsets.
+//! 4. Verify the segments, and compare them with those offsets ([`Rebuild`]).
+//! 5. Restore the log start, the leader epochs and the remote start.
+//!
+//! No segment is truncated here, because a log with a loss may have to stay unchanged until it can be
+//! repaired. Such changes are collected in a [`Cleanup`], which the caller applies only if it opens the log.
 
 use std::{
     ops::Range,
@@ -62,11 +80,11 @@ pub(crate) struct ExaminedLog {
     pub(crate) checkpoint: Option<Checkpoint>,
     /// True if the store has a checkpoint that is invalid.
     pub(crate) has_invalid_checkpoint: bool,
-    /// True if the valid checkpoint no longer describes the log.
+    /// True if the checkpoint could be used, but differs from the recovered log and must be replaced.
     pub(crate) is_stale: bool,
     pub(crate) has_kafka_files: bool,
     pub(crate) plan: RecoveryPlan,
-    /// See [`Rebuild::mismatched_segment`].
+    /// Base offset of the first file whose synced batches differ from those that the checkpoint describes.
     pub(crate) mismatched_segment: Option<Offset>,
     /// The end offset of the older segments that an operator has restored; 0 if there are none.
     pub(crate) restored_end: Offset,
@@ -216,7 +234,8 @@ pub(crate) fn stored_checkpoint(
     }
 }
 
-/// False if no part of a checkpoint is valid.
+/// False if the whole checkpoint must be ignored, because it belongs to another topic of the same name or
+/// Kafka has written to the log since.
 fn is_valid(checkpoint: &Checkpoint, topic_id: TopicId, listing: &Listing) -> bool {
     // An `.index` file for the active segment means that Kafka has written to the log since the checkpoint.
     let active = checkpoint.segments.last().map_or(0, |segment| segment.base);
@@ -251,8 +270,8 @@ fn expected_by_kafka_checkpoints(
     let kafka_files = &shared.kafka_checkpoints;
     let [flushed, cleaned] =
         [&kafka_files.recovery_points, &kafka_files.cleaned].map(|of| of.get(partition).copied());
-    // A log that an earlier startup could not open has not been checkpointed since, so it is treated as after
-    // a crash of Kafka.
+    // A log with a stored loss may have stayed unopened during the last run, and then got no checkpoint. How
+    // that run ended says nothing about its files, so they are treated as after a crash of Kafka.
     let last_run = if shared.losses.contains_key(partition) {
         LastShutdown::KafkaUncleanOrUnknown
     } else {
@@ -277,11 +296,11 @@ fn expected_by_kafka_checkpoints(
             None => (start_of_epochs(dir, listing)?.unwrap_or(first), cleaned),
         },
     };
-    // A gap after the synced records comes from a crash and simply ends the log, but this rule requires
-    // knowing which records were synced. That is known in two cases: the log has a checkpoint and has only
-    // lost its topic id, or it is too new to have a checkpoint, so that no records count as synced. A missing
-    // `leader-epoch-checkpoint` shows the latter, because the first checkpoint is synced before that file is
-    // created.
+    // `GapPolicy::Known` blames a gap after the synced records on the crash, and truncates the log there.
+    // That is only safe if it is known which records were synced, as in two cases: the log has a checkpoint
+    // and has only lost its topic id, or it is too young to have a checkpoint, so that no records count as
+    // synced. A log without `leader-epoch-checkpoint` is that young, because the file is created right after
+    // the first checkpoint.
     let is_young = last_run == LastShutdown::Unclean && !listing.has_epochs && !listing.has_kafka_files;
     let gaps = match normal_gaps_end {
         None if is_young || checkpoint_without_id.is_some() => GapPolicy::Known,
@@ -306,7 +325,8 @@ fn start_of_epochs(dir: &Path, listing: &Listing) -> Result<Option<Offset>, Stor
     Ok(epochs.and_then(|epochs| epochs.first().map(|&(_, start)| start)))
 }
 
-/// Returns the log start, which segments do not contain. It is 0 if it is unknown.
+/// Returns the log start offset from the store, or else from Kafka's `log-start-offset-checkpoint`, because
+/// it cannot be derived from the segments. Returns 0 if it is unknown.
 fn stored_log_start(
     shared: &SharedDir,
     partition: &TopicPartition,
@@ -333,7 +353,8 @@ fn restore_remote(
         entry.unwrap_or_default().apply_remote(state);
         return Ok(None);
     }
-    // Kafka may have moved the local and the remote start in either direction since we stored them.
+    // The stored entry may be missing or outdated, because Kafka can move the local and the remote start in
+    // either direction. Build a new one from Kafka's checkpoint files and the leader epochs.
     let remote_before = entry.as_ref().and_then(|entry| entry.remote.as_ref());
     let ours = if shared.last_shutdown.was_ottla() { entry.as_ref() } else { None };
     let start = ours.map(|entry| remote_before.map_or(entry.offset, RemoteStart::start));

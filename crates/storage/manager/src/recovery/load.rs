@@ -1,8 +1,18 @@
-//! Opens logs at startup.
+//! Opens the logs of a log directory at startup, and hands each to the caller's [`Loader`].
 //!
-//! For each log, [`load_one`] compares the files with the checkpoint, records any loss of records, applies
-//! the pending file changes, and restores the producer state. A log whose files contradict its checkpoint
-//! stays "closed": its files are left unchanged, and the loader gets an empty placeholder (docs/adr/0081).
+//! A log's *checkpoint* is its state as last written to the log directory's RocksDB store. If the files lack
+//! records that were already synced to disk, the log has a *loss* ([`LogLoss`]), and its replica is
+//! incomplete. For each log, [`load_one`] takes these steps:
+//!
+//! 1. It compares the files with the checkpoint (`examine`), without truncating them.
+//! 2. It writes any loss to the store as a separate entry, because the next checkpoint will describe only the
+//!    remaining records and would hide the loss.
+//! 3. If the files contradict the checkpoint, for example because a segment in the middle is missing, the log
+//!    stays *closed* (docs/adr/0081): its files are left unchanged, and the loader gets an empty placeholder.
+//!    The log stays that way until it is replicated again from a leader, or an operator restores the files or
+//!    accepts the loss (a *salvage*).
+//! 4. Otherwise it applies the pending file changes, such as the truncation of a torn write, and [`finish`]
+//!    restores the producer state.
 
 use std::{
     fs,
@@ -97,8 +107,9 @@ fn load_directory(
     });
     loaded.or_else(|error| {
         if future.is_none() {
-            // Keep the checkpoint after an overlap, because only the checkpoint can tell a restored file from
-            // the remains of a truncation, at which the log would end.
+            // Two overlapping segments are left for the operator to resolve, and the checkpoint is kept for
+            // the next attempt. Without it, recovery could mistake a file that the operator has restored for
+            // the remains of an interrupted truncation, and would end the log at that file.
             let needs_checkpoint =
                 matches!(error, StorageError::Overlap { .. }) && shared.last_shutdown.was_ottla();
             loader.failed(partition, error)?;
@@ -114,8 +125,8 @@ fn load_directory(
         } else {
             return Err(error);
         }
-        // After a clean shutdown of this run, the old checkpoint would count as valid. Delete it, so that the
-        // next startup verifies the whole log.
+        // The log was not verified, but after a clean shutdown of this run, its old checkpoint would be
+        // trusted. Delete the checkpoint, so that the next startup verifies the whole log.
         shared.forget_checkpoint(partition)?;
         Ok(LoadReport::default())
     })
@@ -183,8 +194,8 @@ pub(crate) fn load_one(
         }
     }
     let mut log = Log::new(shared, partition, examined.topic_id, state, location.future.clone(), config);
-    // The next startup must reach the same decision about a closed log. If there is no checkpoint, it needs
-    // the stored loss for that.
+    // The next startup must also leave a closed log closed. It can find the loss again by comparing the files
+    // with the checkpoint, so the loss only has to be stored if there is no checkpoint.
     let is_stored = if log.is_closed() {
         stored_loss.is_some() || examined.checkpoint.is_some()
     } else {
@@ -228,7 +239,9 @@ fn report_loss(shared: &SharedDir, location: &LogLocation, loss: LogLoss, proble
     );
 }
 
-/// Restores the producer state of a log whose files need no more changes, and passes the log to `loader`.
+/// Restores the producer state of a log whose files need no more changes, brings its entries in the store up
+/// to date, and passes the log to `loader`. A salvage also ends here, and that is the only case in which the
+/// log is still marked as closed.
 pub(crate) fn finish(
     log: Log,
     examined: &ExaminedLog,

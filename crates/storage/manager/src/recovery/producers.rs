@@ -1,4 +1,16 @@
-//! Restores the producer state of a log for its owner, from a valid snapshot and the batches after it.
+//! Restores the state of a log's idempotent and transactional producers at the end of recovery.
+//!
+//! The log does not keep that state itself. The code that loads the log rebuilds it in a [`PartitionLoader`],
+//! to which [`restore`] passes a snapshot and then the batches after it. The starting point is the first of
+//! these that is available:
+//!
+//! 1. A snapshot that was saved in the log directory's RocksDB database ("the store") with the log's last
+//!    checkpoint. There are two, the latest one and an older one whose batches were all synced, because a
+//!    snapshot is unusable if it includes batches that a crash may have lost.
+//! 2. The snapshot at the log start offset.
+//! 3. No snapshot, in which case the whole log is replayed.
+//!
+//! An empty snapshot means that no batch before its offset had a producer id.
 
 use std::ops::Range;
 
@@ -34,7 +46,8 @@ pub(crate) struct ProducerScanResult {
     pub(crate) has_corruption: bool,
 }
 
-/// Passes the newest valid producer snapshot to `loader`, and then the batches that came after it.
+/// Passes the newest valid producer snapshot to `loader`, and then the batches that came after it. `known` is
+/// the log's checkpoint, if it has a valid one.
 pub(crate) fn restore(
     log: &Log,
     known: Option<&Checkpoint>,
@@ -62,7 +75,8 @@ pub(crate) fn restore(
     let visit: &mut Visit<'_> = &mut |header, control| loader.batch(header, control);
     let has_producer_batch = match known.is_some() || has_corruption {
         true => replay_verified(reader, from..replay_end, visit)?,
-        // Verification would find nothing, because the index was just built from these same headers.
+        // Without a checkpoint, recovery has just built the index from these same batch headers, so verifying
+        // them against the index would find nothing.
         false => replay(reader, from..replay_end, visit)?,
     };
     if replays_whole_log {
@@ -104,7 +118,8 @@ pub(crate) fn valid_snapshots(
         snapshots.latest = Some((offset, bytes));
         newest = Some(slot);
     }
-    // Write the snapshots again, unless the store has the latest one in its slot already.
+    // A version other than 0 makes the next checkpoint write the snapshots again, which is needed unless the
+    // store's `LATEST` slot was usable.
     snapshots.version = u32::from(newest != Some(LATEST));
     Ok(snapshots)
 }

@@ -1,8 +1,22 @@
-//! Rebuilds the list of a log's segments from its files and its last checkpoint.
+//! Rebuilds the list of a log's segments and their indexes at startup, and finds the end of its valid data.
 //!
-//! Segments are skipped as far as the checkpoint covers them up to its recovery point. All other batches are
-//! scanned to rebuild the indexes and to find the end of the valid data. No file is truncated or removed
-//! here, because the log may turn out to have lost records, and must then stay unchanged.
+//! Reading every segment would make startup slow, so recovery relies on the log's *checkpoint*: the list of
+//! its segments with their sizes, and its recovery point, as last written to the log directory's RocksDB
+//! database ("the store"), which also has the indexes. `examine` calls [`Rebuild::run`], which takes these
+//! steps:
+//!
+//! 1. For each file, oldest first, `start_of_check` decides how much of it can be skipped. Batches before the
+//!    recovery point are skipped as long as the files match the checkpoint. After the first mismatch, all
+//!    remaining files are read.
+//! 2. `scan_batches` reads the rest of the file and indexes it. It stops at a torn write, but repairs a
+//!    corrupt header in place if it can, and keeps a batch with bit rot for a later repair.
+//! 3. `plan_recovery` compares the offsets found with the expected ones. It decides how many files belong to
+//!    the log, and whether synced records are missing.
+//! 4. The other files and any torn ends are added to a [`Cleanup`]. They are not removed or truncated here,
+//!    because a log that lacks synced records may have to stay unchanged.
+//!
+//! A *sealed* segment is any but the active one. The checkpoint gives it the size `UNVERIFIED` if its file
+//! must be read in any case, for example because compaction was about to replace it.
 
 use std::{
     fs,
@@ -118,8 +132,9 @@ impl<'a> Rebuild<'a> {
     ) -> Result<RecoveryPlan, StorageError> {
         let verified = self.verify(listing, cleanup)?;
         let plan = plan_recovery(expected, &verified);
-        // Keep the files as strays if a crash is an unlikely cause: a crash rarely loses the oldest file but
-        // keeps later ones, and a clean shutdown loses none.
+        // Files that do not belong to the log are normally leftovers of a crash, and are removed. If a crash
+        // is an unlikely cause, they move to a `-stray` directory for the operator instead: a crash rarely
+        // loses the oldest file but keeps later ones, and a clean shutdown loses nothing.
         let is_first_gone =
             plan.keep == 0 && verified.first().is_some_and(|first| first.base > expected.start);
         let keeps_files = (is_first_gone || self.shared.last_shutdown == LastShutdown::Clean)
@@ -166,7 +181,7 @@ impl<'a> Rebuild<'a> {
             }
             let segment =
                 self.add_segment(base, size, files.get(segment_index + 1).map(|&(next, _)| next))?;
-            // Raft repairs the metadata log.
+            // An overlap in the metadata log needs no operator, because Raft repairs that log.
             if &*self.partition.topic != METADATA_TOPIC {
                 self.refuse_overlap(&verified, &segment)?;
             }
@@ -393,8 +408,9 @@ impl<'a> Rebuild<'a> {
         }
         let path = self.path(segment.base);
         let file = fs::File::open(&path).map_err(StorageError::io("open", &path))?;
-        // Always read the metadata log from the disk instead of the page cache: it can be opened after
-        // `LogDir::load` has cleared the flag for failed syncs, and its unverified part is small.
+        // After a failed sync, the page cache can hold bytes that never reached the disk, so it is dropped
+        // before the verification. That is always done for the metadata log, because this log can be opened
+        // after `LogDir::load` has cleared the flag for failed syncs, and its unverified part is small.
         let is_metadata = &*self.partition.topic == METADATA_TOPIC;
         if verify_checksums && (self.shared.sync_failure.is_cache_suspect() || is_metadata) {
             size = sync_failure::drop_cache(&file, &path)?.unwrap_or(size);
@@ -409,8 +425,9 @@ impl<'a> Rebuild<'a> {
             &mut window,
         );
         let read = |e| StorageError::io("read", &path)(e);
-        // Headers are not repaired in the metadata log, which Raft repairs, or in a segment that overlaps the
-        // previous one, whose offsets cannot serve as evidence.
+        // A header's offset is repaired from the end of the preceding batch, which is only reliable within a
+        // segment, or if the segment begins exactly where the previous one ends. The metadata log is left to
+        // Raft to repair.
         let may_restore =
             verify_checksums && !is_metadata && (segment.size > 0 || segment.base == self.log_end);
         let torn = loop {

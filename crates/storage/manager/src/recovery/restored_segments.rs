@@ -1,9 +1,13 @@
-//! Handles segment files that are older than the first segment in the checkpoint.
+//! Handles segment files that recovery finds before the first segment in a log's checkpoint, which is the
+//! log's state as last written to the RocksDB store.
 //!
-//! An operator may have moved such files away to free disk space and then restored them, or they may be left
-//! over from an interrupted deletion. Intact files that lead up to the log without a gap become part of it
-//! again, unless their records were deleted on purpose. Leftovers are removed, and all other files move to a
-//! `-stray` directory.
+//! An operator may have moved such files away to free disk space and then put them back, or they may be left
+//! over from a deletion that a crash interrupted. Each file ends up in one of three ways:
+//!
+//! - It becomes part of the log again if it is intact, leads up to the log without a gap, and its records
+//!   were not deleted on purpose, as by retention or `DeleteRecords`.
+//! - It is removed if it is empty or is a leftover of a deletion.
+//! - Otherwise it moves to a `-stray` directory, where it is kept for the operator.
 
 use std::path::Path;
 
@@ -21,8 +25,9 @@ use crate::{
     store::clean_shutdown::LastShutdown,
 };
 
-/// Adds the older files that lead up to the log to its checkpoint, and takes all other older files out of
-/// `listing`. `deleted_before` is the log start that the broker stored before it deleted segments itself.
+/// Adds the older files that lead up to the log to `checkpoint`, and moves all other older files from
+/// `listing` to `cleanup`. `deleted_before` is the log start offset that the broker stored when it last
+/// deleted records on purpose, if it has stored one.
 pub(crate) fn adopt_or_discard(
     (partition, dir, start): (&TopicPartition, &Path, LastShutdown),
     deleted_before: Option<Offset>,
@@ -32,8 +37,10 @@ pub(crate) fn adopt_or_discard(
 ) -> Result<(), StorageError> {
     let first = checkpoint.segments[0].base;
     let mut older = listing.segments.partition_point(|&(base, _)| base < first);
-    // A log start inside a segment always comes from a deliberate deletion, and it is the only kind that
-    // Kafka stores.
+    // Without a stored offset, the checkpoint's log start may still prove a deliberate deletion. A log start
+    // at the base of the first segment does not, because missing files have the same effect. A log start
+    // inside that segment does, and Kafka likewise lists only such log starts in
+    // `log-start-offset-checkpoint`.
     let deleted_before =
         deleted_before.unwrap_or(if checkpoint.log_start > first { checkpoint.log_start } else { 0 });
     let is_metadata = &*partition.topic == METADATA_TOPIC;
@@ -45,7 +52,9 @@ pub(crate) fn adopt_or_discard(
         checkpoint.log_start = deleted_before.max(base);
         older -= 1;
     }
-    // A crash can interrupt a deletion, and a power failure can undo it.
+    // Files can only be leftovers if the broker crashed before it had synced the directory after a deletion,
+    // because the crash may have interrupted the deletion, or a power failure undone it. Older files of the
+    // metadata log always count as leftovers.
     let was_deleting = is_metadata || (start == LastShutdown::Unclean && checkpoint.dir_unsynced);
     let older: Vec<_> = listing.segments.drain(..older).collect();
     let ends = older.iter().skip(1).map(|&(next, _)| next).chain([checkpoint.segments[0].base]);
@@ -72,7 +81,7 @@ fn prepend(file: &SegmentFile, checkpoint: &mut Checkpoint) -> Result<bool, Stor
     let next = checkpoint.segments[0];
     epochs.extend(&checkpoint.epochs);
     epochs.dedup_by_key(|(epoch, _)| *epoch);
-    // The epochs of a tiered log reach further back than its files.
+    // The leader epochs of a tiered log also cover its remote records, so they may include this file already.
     if checkpoint.epochs.first().is_some_and(|(_, start)| *start <= file.base) {
         epochs.clone_from(&checkpoint.epochs);
     }
@@ -81,6 +90,7 @@ fn prepend(file: &SegmentFile, checkpoint: &mut Checkpoint) -> Result<bool, Stor
     }
     let record = SegmentRecord {
         base: file.base,
+        // This size makes recovery read the file and build its index.
         size: UNVERIFIED,
         max_timestamp: NO_TIMESTAMP,
         first_timestamp: NO_TIMESTAMP,
@@ -88,6 +98,8 @@ fn prepend(file: &SegmentFile, checkpoint: &mut Checkpoint) -> Result<bool, Stor
     };
     checkpoint.segments.insert(0, record);
     checkpoint.epochs = epochs;
+    // The stored producer snapshots and aborted transactions may lack the batches of this file, so have
+    // recovery rebuild them from the log.
     checkpoint.forget_producers();
     Ok(true)
 }

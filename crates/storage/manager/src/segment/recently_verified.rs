@@ -1,5 +1,14 @@
 //! Tracks the byte ranges of a segment that were written or verified recently, so that reads need not verify
-//! them again.
+//! their checksums again.
+//!
+//! Bytes are trusted for at most `ottla.log.verify.interval.ms`, because they can still become corrupt on
+//! disk. Instead of a timestamp for each range, all ranges belong to one *period* of that length, and are
+//! forgotten together when it ends. A period starts with the single range `size..u64::MAX`, which covers all
+//! future appends, and reads add the ranges that they verify.
+//!
+//! If the next period began only then, bytes written just before the end would expire at once. Halfway
+//! through a period, the time and the segment size are therefore saved, and the next period is backdated to
+//! that point.
 
 use std::{ops::Range, time::Duration};
 

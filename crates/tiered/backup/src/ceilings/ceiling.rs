@@ -1,5 +1,20 @@
-//! Computes the ceilings (upper bounds) for the schema registry's id reservations, their object names, and
-//! the reservations that a restored cluster starts with.
+//! Computes the ceilings (upper bounds) that keep a restored cluster from reusing schema ids (docs/adr/0075).
+//!
+//! The schema registry keeps two things in the cluster metadata: for each schema context a *reservation* with
+//! its highest id, and `SKIPPED`, the number of ids that all restores so far have skipped. A context without
+//! a reservation begins above that number. A backup of the metadata may lack the newest ids, so the bucket
+//! also has a [`Ceiling`] above every id in use:
+//!
+//! - The common ceiling is the next multiple of half a million above `SKIPPED`, and applies to all contexts.
+//! - A context gets ceilings of its own once its ids reach the common one.
+//!
+//! A running cluster calls [`Ceiling::all_of`] to find the ceilings that it must store. A restore calls
+//! [`reservations_after_restore`], which raises the reservations according to the ceilings in the bucket and
+//! then skips a million ids.
+//!
+//! For example, a cluster that was never restored has the ceiling `all-500000`. When the context `.team`
+//! reaches id 500,000, it adds `in.team-1000000`. After a restore, `.team` continues above 1,500,000 and all
+//! other contexts above 1,000,000.
 
 use std::collections::BTreeSet;
 
@@ -43,8 +58,9 @@ impl Ceiling {
         let common = Self::above(None, skipped.into());
         let reservations = RESERVATIONS.all(defaults)?.into_iter().filter(|(context, _)| is_context(context));
         let per_context = reservations.filter_map(|(context, reservation)| {
-            // No schema has the id of a marker record, so it needs no ceiling. As a result, a permanent
-            // deletion, which writes such a marker, does not depend on object storage.
+            // A permanent deletion writes a marker record, which takes up an id (`mark`) so that lower ids
+            // are never assigned again. No schema has that id, so it needs no ceiling, and the deletion does
+            // not depend on object storage.
             let ends_with_mark = reservation.skipped >= skipped && reservation.mark == reservation.highest;
             let highest = i64::from(reservation.after_restores(skipped).highest) - i64::from(ends_with_mark);
             (highest >= common.below).then(|| Self::above(Some(context.to_owned()), highest))
@@ -91,7 +107,8 @@ pub(crate) fn reservations_after_restore(
     let mut writes = Vec::new();
     // The order of the set puts the common ceilings first, and each context's highest one last.
     for Ceiling { context, below } in ceilings {
-        // Once the ids that this restore skips are added, this is half a million above the ceiling.
+        // Start one step below the ceiling. The million ids that this restore skips are added at the end,
+        // which puts the next id half a million above the ceiling.
         let highest = i32::try_from(below - STEP).unwrap_or(i32::MAX);
         let Some(context) = context else {
             skipped = skipped.max(highest);

@@ -1,8 +1,20 @@
-//! Backs up one compacted partition during one leader epoch.
+//! Backs up one compacted partition to the bucket during one leader epoch (ADR 0042).
 //!
-//! In each round of the backup task, the leader adds its new batches as chunks (objects) to the current
-//! series, or begins a new series with a copy of the whole log. Some rounds begin with a *check*, which lists
-//! the partition's objects, reads one of them back, and finds those that can be deleted.
+//! The backup consists of objects called *chunks*. A *series* of chunks begins with a copy of the whole log,
+//! and continues with the batches that were committed since. A series is never compacted, so it is replaced
+//! by a new one when it gets too large or too old, or no longer matches the log.
+//!
+//! The backup task runs one *round* per backup interval, in which it calls [`PartitionBackup::advance`] until
+//! the backup reaches the last stable offset. Each call takes these steps:
+//!
+//! 1. If a *check* is due, it lists the partition's objects to find the series to continue, reads one chunk
+//!    back to detect corruption, and collects the obsolete chunks for the task to delete. Checks run in
+//!    rounds 1, 2, 4 and so on up to 64, and then every 64 rounds.
+//! 2. It compares the series with the log, and decides whether to continue it or to begin a new one.
+//! 3. It writes at most one chunk.
+//!
+//! Only one cluster at a time, the bucket's *owner*, may write to it. The *generation* is a number that grows
+//! with each change of owner, such as a restore, and is part of the id of each series.
 
 use std::sync::Arc;
 
@@ -26,7 +38,8 @@ use super::{CompactedDependencies, find_series, restore::download, source};
 /// the previous leader may still be writing.
 const CHECK_ROUNDS: u64 = 64;
 
-/// Reads the smallest chunk of a series, and fails if it has a newer format or if object storage fails.
+/// Reads the smallest chunk of a series, and fails if it has a newer format or if object storage fails. Call
+/// it before deleting a series, so that the backups of a newer release are kept.
 pub(super) async fn check_format(
     bucket: &Bucket,
     id: TopicPartitionId,
@@ -97,7 +110,8 @@ impl PartitionBackup {
     /// A message with the remedy.
     pub(super) async fn advance(&mut self, deps: &CompactedDependencies) -> Result<bool, String> {
         let now = deps.tiering.owner().store_now().ok_or("the bucket's time is not known yet")?;
-        // Store the topic's description first, because the metadata backup may not contain the topic yet.
+        // Store the topic's description (an object with its name and configs) first. A restore needs it to
+        // recreate a topic that is not in the metadata backup yet.
         deps.tiering.describe(self.replica.id().topic).await?;
         if self.is_check_due {
             self.check(deps, now).await?;
@@ -149,10 +163,13 @@ impl PartitionBackup {
         if !self.leads() {
             return Err("the leader has changed".into());
         }
-        // After an outage, the last known time of the object store is stale.
+        // `now` is the last known time of the object store, which is stale after an outage, so use this
+        // broker's clock if it is later.
         let latest = now.max(deps.clock.wall());
         let retention_ms = self.replica.settings().delete_retention_ms;
-        // Compaction may have removed tombstones that the series lacks, so the next call begins a new series.
+        // If the series has fallen behind by about `delete.retention.ms`, compaction may have removed
+        // tombstones that were never backed up, and a restore would bring their keys back. Drop the series,
+        // so that the next call begins a new one.
         if contents.is_compacted
             && self
                 .open_series
@@ -192,7 +209,8 @@ impl PartitionBackup {
         let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
         let all = find_series(&directory, &listed);
         self.open_series = None;
-        // A fenced owner may still write to its series, so each owner begins its own.
+        // A previous owner of the bucket may still be writing to its series, so a series is only continued in
+        // the generation that began it.
         let Some(newest) = all.last().filter(|series| series.id.generation == self.generation) else {
             return Ok(());
         };

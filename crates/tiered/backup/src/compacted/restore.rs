@@ -1,4 +1,19 @@
-//! Selects and verifies the backups of compacted partitions for a restore.
+//! Selects and verifies the backups of compacted partitions when a cluster is restored from the bucket.
+//!
+//! A partition's backup consists of objects called *chunks*. A *series* of chunks begins with a copy of the
+//! whole log and continues with the later batches, and the bucket usually has several series for a partition.
+//! A *chain* is the run of consecutive chunks from the start of one series. The restore uses
+//! [`CompactedLogs`] in three steps:
+//!
+//! 1. [`CompactedLogs::read`] downloads and verifies the chunks, and remembers the newest intact chain of
+//!    each partition (`verify`). It also recognizes the topics in which Kafka Connect keeps its source
+//!    offsets (`connect`).
+//! 2. [`CompactedLogs::truncate_at`] drops the newest source offsets if the records that the connectors wrote
+//!    for them are lost, because the connectors would otherwise skip that input.
+//! 3. `CompactedLogs::write` downloads the chunks again, and writes them to the new logs (`write`).
+//!
+//! `pending_leader` uses the same verification in a running cluster, to restore a newly elected leader that
+//! has lost records.
 
 mod connect;
 mod pending_leader;
@@ -96,9 +111,10 @@ impl CompactedLogs {
         Ok(logs)
     }
 
-    /// Marks the partitions that hold Connect's source offsets. The restore drops their newest records, so a
-    /// matching key format is not enough evidence: either the topic name must contain "offset", or one of the
-    /// connectors must appear in Connect's configs.
+    /// Marks the partitions that hold Connect's source offsets. The restore may drop their newest records,
+    /// which would destroy data in any other topic, so keys that look like source offsets are not enough
+    /// evidence: either the topic name must contain "offset", or one of the connectors must appear in
+    /// Connect's config topic.
     fn find_source_offsets(&mut self) {
         let configured: BTreeSet<String> = self
             .partitions
@@ -117,7 +133,7 @@ impl CompactedLogs {
         self.partitions.iter().map(|(id, backup)| (*id, backup.range()))
     }
 
-    /// True if the topic is compacted, so that its records are restored from here.
+    /// True if the topic is among the compacted topics that were passed to [`read`](Self::read).
     pub(crate) fn has_topic(&self, topic: TopicId) -> bool {
         self.of_topic(topic).next().is_some()
     }
@@ -140,7 +156,7 @@ impl CompactedLogs {
         last.map_or(0, |last| last.last_epoch.max(last.series.leader_epoch))
     }
 
-    /// Returns the summary's line for each partition with records.
+    /// Returns a line of the restore's summary for each partition with records.
     pub(crate) fn lines(&self) -> Vec<String> {
         let line = |backup: &VerifiedBackup| {
             let Range { start, end } = backup.range();

@@ -1,4 +1,9 @@
 //! Deletes the backups of topics that are no longer compacted.
+//!
+//! Leaders back up compacted partitions to the bucket, and stop when a topic's `cleanup.policy` changes. The
+//! backup then counts as *unused* once the log start has passed all its records. The backup task calls
+//! [`UnusedBackupSweeper::sweep`] once per backup interval (a *round*), and an unused backup is deleted after
+//! a grace period.
 
 use std::collections::HashMap;
 

@@ -1,7 +1,21 @@
-//! Chooses the positions that consumers get after a restore, from the history of backed-up positions.
+//! Chooses the *positions* at which consumers resume after a cluster is restored from its backup: committed
+//! offsets, the start offsets of share partitions, and Kafka Connect's source offsets (ADR 0044).
 //!
-//! By default, a group gets its newest *covered* positions: those whose output is all restored. The parent
-//! module explains the rule.
+//! Positions reach the bucket sooner than records do. If an application got its newest position back but the
+//! output that it wrote before that commit is lost, it would skip input. The backup therefore keeps a history
+//! of objects with positions, and brokers record their log end offsets after each of them. An object is
+//! *covered* if every log is restored at least up to end offsets that were recorded after it, because all
+//! output for its positions is then restored.
+//!
+//! The restore uses a [`Chooser`] in four steps:
+//!
+//! 1. `new` works out which objects are covered.
+//! 2. `add_groups`, called for each partition of `__consumer_offsets`, gives each group its newest covered
+//!    positions. The operator can ask for the newest positions or the log starts instead.
+//! 3. `add_sources` applies the same rule to Connect. Its source offsets are records in a compacted topic, so
+//!    they are rewound by choosing where that log ends.
+//! 4. `finish` fails if topics without any backup may have held output, unless the operator has made a
+//!    choice.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -59,7 +73,8 @@ impl<'a> Chooser<'a> {
         Self { image, logs, ends, coverage, repartitions, operator_choice, chosen }
     }
 
-    /// Chooses the positions of the groups in the newest object of a history.
+    /// Chooses positions for the groups of one partition of `__consumer_offsets`. Only the groups in the
+    /// newest object of `history` are restored.
     pub(super) fn add_groups(&mut self, history: &History) {
         for (id, newest) in history.iter().take(1).flat_map(|(_, groups)| groups) {
             // The objects from the newest back to the chosen one. Without any, the group gets the log starts.
@@ -96,11 +111,13 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    /// Returns the index of the newest object whose positions make the group skip nothing.
+    /// Returns the index of the newest object whose positions make the group skip nothing. For most groups,
+    /// that is the newest covered object.
     ///
-    /// The records in repartition topics are lost, or Streams has already deleted them. The group must
-    /// therefore go back to positions whose output to those topics it had already consumed. A record can pass
-    /// through each repartition topic once, so this step is repeated once per topic.
+    /// A Kafka Streams application also sends records to itself through repartition topics, and those records
+    /// are lost or already deleted. It must therefore go further back, to positions whose output to these
+    /// topics it had already consumed at the positions chosen so far. A record can pass through each
+    /// repartition topic once, so this step is repeated once per topic.
     fn newest_safe(&self, group: &str, history: &History) -> Option<usize> {
         let mut index = history.iter().position(|(name, _)| self.coverage.covers(*name))?;
         let topics = self.repartitions.get(group).map_or(&[][..], Vec::as_slice);
@@ -145,7 +162,9 @@ impl<'a> Chooser<'a> {
         self.logs.get(&partition).copied().unwrap_or_default()
     }
 
-    /// Chooses the ends of the logs with Connect's source offsets, from the objects of all brokers.
+    /// Chooses the offset at which each log with Connect's source offsets must end. `history` has the last
+    /// stable offsets that the leaders of these logs have recorded over time, and the highest covered one is
+    /// used.
     pub(super) fn add_sources(&mut self, history: &[(BackupObjectName, Offsets)]) {
         let covered: Vec<_> = history.iter().filter(|(name, _)| self.coverage.covers(*name)).collect();
         for (id, log) in self.logs.iter().filter(|(_, log)| log.has_source_offsets) {

@@ -1,5 +1,16 @@
-//! Collects the consumer positions and the log end offsets of a running broker. A *shard* is a partition of
-//! `__consumer_offsets` with its coordinator.
+//! Collects from a running broker what a restore needs to decide where consumers resume (ADR 0044).
+//!
+//! *Positions* are committed offsets, the start offsets of share partitions, and Kafka Connect's source
+//! offsets. A restore must not use positions whose output is lost, because the application would skip that
+//! input. Once per backup interval (a *round*), the backup task therefore stores the results of these
+//! functions in this order, each as the entries of one object in the bucket:
+//!
+//! 1. [`collect_groups`] returns the positions of the groups in one *shard*, which is a partition of
+//!    `__consumer_offsets` with its coordinator.
+//! 2. [`collect_sources`] returns the offsets that stand for Connect's current source offsets.
+//! 3. [`collect_ends`] returns the log end offsets of the partitions that this broker leads, with the names
+//!    of the position objects that exist by then. Applications write their output before they commit, so all
+//!    output for those positions lies before these end offsets.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,7 +37,8 @@ const PARALLEL_SUMMARIES: usize = 256;
 /// Maximum number of positions that are encoded without `block_in_place`.
 const MANY_POSITIONS: usize = 500;
 
-/// Returns the entries of [`BackupSection::Offsets`], or `None` if a coordinator does not respond.
+/// Returns the positions of all groups in a shard, as the entries of [`BackupSection::Offsets`]. Returns
+/// `None` if a coordinator does not respond.
 pub(crate) async fn collect_groups(
     deps: &BackupDependencies,
     shard: i32,
@@ -72,6 +84,8 @@ async fn committed(
 
 /// Returns the start offsets of a share group's partitions, or `None` if a coordinator fails.
 async fn share_starts(deps: &BackupDependencies, shard: i32, id: &Arc<str>) -> Option<Group> {
+    // Newly initialized partitions wait for this backup before they are assigned. Get them before querying
+    // the group, because a partition could otherwise be missing from both results.
     let mut starting = deps.groups.first_commits().new_partitions(id);
     let image = deps.replicas.image();
     starting.retain(|partition| image.topic_by_id(partition.topic).is_some());
@@ -94,7 +108,12 @@ async fn share_starts(deps: &BackupDependencies, shard: i32, id: &Arc<str>) -> O
     Some(group)
 }
 
-/// Returns the entries of [`BackupSection::Sources`]. `None` if this broker leads no compacted partition.
+/// Returns the last stable offset of each compacted partition that this broker leads, as the entries of
+/// [`BackupSection::Sources`]. Returns `None` if it leads no such partition.
+///
+/// Connect keeps its source offsets as records in a compacted topic, so a restore can rewind the connectors
+/// to this moment by ending that log at the offset recorded here. All compacted partitions are included,
+/// because only the restore finds out which of them belong to Connect.
 pub(crate) fn collect_sources(deps: &BackupDependencies) -> Option<Vec<Bytes>> {
     let mut stable = Offsets::new();
     block_in_place(|| {
@@ -108,7 +127,10 @@ pub(crate) fn collect_sources(deps: &BackupDependencies) -> Option<Vec<Bytes>> {
     })
 }
 
-/// Returns the entries of [`BackupSection::Ends`]. The objects in `existing_objects` must already exist.
+/// Returns the log end offsets of the partitions that this broker leads, as the entries of
+/// [`BackupSection::Ends`]. The entries also name the newest position objects in `existing_objects`, which
+/// must have been written before this call.
+///
 /// Returns `None` if no controller confirms that this broker's metadata is current, because a stale leader
 /// would record end offsets that are too low.
 pub(crate) async fn collect_ends(

@@ -1,5 +1,18 @@
-//! The log end offsets that brokers record in each round, and the computation of the positions that they
-//! cover. The parent module explains the rule.
+//! Works out which backed-up consumer positions (committed offsets and the like) a restore can use without
+//! making an application skip input (ADR 0044).
+//!
+//! The backup has a history of objects with positions. Once per backup interval (a *round*), each broker
+//! lists these objects, and then records the log end offsets of the partitions that it leads as a
+//! [`LogEnds`]. An application writes its output before it commits, so all output for the listed positions
+//! lies before those end offsets.
+//!
+//! A restore reads these records into a [`LogEndHistory`], and gives each partition a *limit*, usually the
+//! offset up to which its log is restored. The partition's *proof* is the newest [`LogEnds`] in which its end
+//! was within that limit. An object with positions is *covered* if it already existed at the proof of every
+//! partition, because all of its output is then restored.
+//!
+//! For example, a partition is restored up to offset 150. Its leader recorded the end offset 100 after object
+//! A, and 200 after object B. The first record is the proof, so A is covered and B is not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,8 +71,8 @@ impl LogEnds {
         self.end_offsets.get(&id).copied().or((!exists).then_some(0))
     }
 
-    /// Returns a sort key that grows with each new object in `after`. It orders the entries of different
-    /// brokers.
+    /// Returns a key that orders the records of different brokers by time. It grows whenever a newer object
+    /// appears in `after`, so the brokers' clocks need not be compared.
     fn sort_key(&self) -> (usize, i64, i128) {
         let epochs = self.after.values().map(|name| i64::from(name.epoch)).sum();
         (self.after.len(), epochs, self.after.values().map(|name| i128::from(name.at.0)).sum())
@@ -88,7 +101,7 @@ pub(super) fn decode_offsets(mut entry: &[u8]) -> Option<Offsets> {
     Some(offsets)
 }
 
-/// The ends of all brokers and rounds, oldest first.
+/// The [`LogEnds`] of all brokers and rounds, oldest first.
 pub(super) struct LogEndHistory(Vec<LogEnds>);
 
 /// The set of objects with positions that were written before any partition grew beyond its limit.

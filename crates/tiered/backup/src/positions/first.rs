@@ -1,7 +1,11 @@
-//! Seeds the position history of a restored cluster.
+//! Builds the first objects of a restored cluster's own backup, from the consumer positions (committed
+//! offsets and the like) that the restore has chosen.
 //!
-//! The cluster may be lost again before its new records reach the bucket. Without these initial objects, no
-//! position would be covered in that case, and all groups would be rewound to the log start offsets.
+//! A restore only uses *covered* positions: those for which the backup has later log end offsets that the
+//! restored logs reach, which proves that no output of the application is lost. If the new cluster is lost
+//! again before its new records reach the bucket, none of the positions that its brokers have backed up would
+//! be covered, and all groups would be rewound to the log start offsets. The restore therefore stores its own
+//! positions, together with the ends of the restored logs.
 
 use bytes::Bytes;
 use ottla_metadata::Image;

@@ -1,4 +1,16 @@
-//! Reads the history of positions for a restore.
+//! Reads the backed-up consumer *positions* (committed offsets, share start offsets and Kafka Connect's
+//! source offsets) for a restore, and feeds them to the [`Chooser`].
+//!
+//! The newest positions may be ahead of the restored records, so the backup keeps older objects too, and the
+//! chooser picks those whose output is all restored. The objects belong to *parts* ([`BackupSection`]), which
+//! are read in this order:
+//!
+//! 1. `Ends`: the log end offsets that each broker has recorded, which show how far the output of each
+//!    position can reach.
+//! 2. `Offsets`: the positions of the groups, for one partition of `__consumer_offsets` (a *shard*) at a
+//!    time.
+//! 3. `Sources`: the offsets to which the logs with Connect's source offsets can be rewound, if there are
+//!    such logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! A snapshot of the positions of groups, and its encoding as the entries of a backup object.
+//! A snapshot of the *positions* of groups (committed offsets, or start offsets for a share group), and its
+//! encoding as the entries of a backup object.
 //!
 //! Each position takes two entries: the key and the value of Kafka's offset commit record. The positions of
 //! share groups use the same format, and come after an empty entry that serves as a separator.

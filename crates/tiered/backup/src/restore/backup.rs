@@ -1,7 +1,21 @@
-//! Chooses a backup in the bucket, and reads the newest intact objects of its parts.
+//! The first step of a restore: chooses one of the backups in the bucket, and reads its metadata, log start
+//! offsets and broker settings.
 //!
 //! The bucket has one backup for each *incarnation*, which is a cluster's lifetime from a format or a restore
-//! on. The *owner* is the incarnation that may currently write to the bucket.
+//! on. Only one incarnation at a time, the *owner*, may write to the bucket. It takes over by writing a
+//! *claim* object that also names its predecessor, so the claims give each incarnation a *history*: itself
+//! and the incarnations that it was restored from. [`Backup::read`] takes these steps:
+//!
+//! 1. It follows the history of the owner, or of the incarnation in `--from`, back to the first backup with
+//!    intact metadata. A cluster that was lost right after its restore may have none yet.
+//! 2. If there is no such backup, it builds minimal metadata from the *topic descriptions*, the objects in
+//!    which brokers store the name and configs of each topic that has records in the bucket.
+//! 3. Without `--from`, it fails if the bucket also has the backup of an unrelated cluster, because the
+//!    operator must then choose.
+//! 4. It reads the objects that the individual brokers have written.
+//!
+//! A backup consists of *parts* ([`BackupSection`]). Each write of a part creates a new object, so an older
+//! one can stand in if the newest is corrupt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,9 +54,9 @@ pub(super) struct Backup {
     pub(super) source: Option<BackupObjectName>,
     /// Wall-clock time up to which the metadata is known to contain all changes.
     pub(super) valid_until: Millis,
-    /// The owners of the bucket whose segments are restored.
+    /// The history of the incarnation. Only segments that were written within this history are restored.
     pub(super) history: History,
-    /// The ceilings of schema ids, from all incarnations in the bucket.
+    /// The upper bounds of the schema ids that any incarnation in the bucket has assigned.
     pub(super) ceilings: BTreeSet<Ceiling>,
     /// The incarnations whose topics are restored, newest first.
     pub(super) incarnations: Vec<TopicId>,
@@ -102,8 +116,8 @@ impl Backup {
         Ok(backup)
     }
 
-    /// Returns the newest intact metadata. Adds to `corruption` unless one of the two copies of the newest
-    /// metadata is intact.
+    /// Returns the newest intact metadata of one incarnation. The metadata is stored twice, so corrupt
+    /// objects are only added to `corruption` if neither copy of the newest metadata is intact.
     async fn read_metadata(
         bucket: &Bucket,
         incarnation: TopicId,
@@ -138,8 +152,7 @@ impl Backup {
         Ok(Self { incarnation, cluster_id, image, settings, ..Self::default() })
     }
 
-    /// Builds a minimal backup from the newest topic description that one of the incarnations `incarnations`
-    /// has written.
+    /// Builds a minimal backup from the newest topic description that one of `incarnations` has written.
     fn from_descriptions(
         all: &[TopicDescription],
         incarnations: &[TopicId],
@@ -171,7 +184,8 @@ impl Backup {
             let (path, entries) = get(bucket, self.incarnation, name).await?;
             match entries.and_then(|entries| self.add(name, &entries)) {
                 Ok(()) => _ = done.insert(name.section),
-                // This object only affects a timestamp in the summary.
+                // A `Valid` object only confirms that the metadata was still current, which affects nothing
+                // but a timestamp in the restore's summary.
                 Err(_) if matches!(name.section, BackupSection::Valid(_)) => {}
                 Err(why) => {
                     self.corruption.push(format!("{path} is corrupt: {why}. Deleted records may return"))
@@ -181,7 +195,8 @@ impl Backup {
         Ok(())
     }
 
-    /// Reads the guards of the brokers with replicas. Other brokers may have left long ago.
+    /// Reads the guards (the settings that protect data), which the restore compares with those of the new
+    /// node. Only brokers with replicas count, because others may have left the cluster long ago.
     async fn read_guards(&mut self, bucket: &Bucket) -> Result<(), String> {
         self.guards.push(self.settings.guards.clone());
         let partitions = self.image.topics.iter().flat_map(|topic| topic.partitions.iter());
@@ -212,9 +227,9 @@ impl Backup {
         Ok(())
     }
 
-    /// True if one of the two was restored from the other, or both from a third. The cluster id is not enough
-    /// to tell, because an operator may give the same id to an empty cluster. Only a restore preserves topic
-    /// ids.
+    /// True if one of the two clusters was restored from the other, or both from a third. The cluster id is
+    /// not enough to tell, because an operator may give the same id to an empty cluster, so they must also
+    /// share a topic id, which only a restore preserves.
     fn is_related_to(&self, other: &Self) -> bool {
         self.cluster_id == other.cluster_id
             && self.image.topics.iter().any(|topic| other.image.topic_by_id(topic.id).is_some())

@@ -1,4 +1,9 @@
-//! Fits the positions of consumers to the restored logs.
+//! The step of a restore that decides where consumers resume.
+//!
+//! *Positions* are committed offsets, the start offsets of share partitions, and Kafka Connect's source
+//! offsets. The newest ones in the backup may be ahead of the restored records, so this module describes how
+//! far each log is restored, and `crate::positions` chooses older positions that fit. Connect's source
+//! offsets are records in a compacted topic, so they are rewound by truncating that log.
 
 use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
@@ -28,8 +33,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Begins the new cluster's backup with the restored positions. A restore ignores that backup until a
-    /// broker adds the metadata.
+    /// Writes the restored positions as the first objects of the new cluster's own backup, in case that
+    /// cluster is soon lost too. A later restore ignores this backup until a broker has added the metadata.
     ///
     /// # Errors
     /// A message with the remedy, if the bucket fails.

@@ -1,4 +1,18 @@
-//! Finds the remote segments of the restored topics, one partition's directory at a time.
+//! The step of a restore that rebuilds the logs of tiered topics from the remote segments in the bucket.
+//!
+//! The lost cluster's `__remote_log_metadata` is not in the backup, so the segments are found by listing each
+//! partition's directory and reading their manifests. No records are downloaded. A segment ends up in one of
+//! four groups:
+//!
+//! - *Restored* segments are intact, and are joined into the partition's log (the `chain`).
+//! - *Deleted* segments have a marker object that says so, or belong to a topic whose tiering was disabled
+//!   with the option to delete them. The new cluster finishes their deletion.
+//! - *Discarded* segments do not fit into the log, for example because a later leader has replaced their
+//!   records, or they are corrupt and lie beyond its end. The new cluster lists them as unfinished uploads,
+//!   so that their objects are kept until the log start passes them.
+//! - *Foreign* segments were written by another cluster, and are only counted for the summary.
+//!
+//! A corrupt segment within the log is reported, and is left in place so that the operator can replace it.
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -26,7 +40,8 @@ const ID_LENGTH: usize = 22;
 struct PartitionToScan {
     topic: Arc<Topic>,
     id: TopicPartitionId,
-    /// The log start and the local start in the backup.
+    /// The offsets from the log start to the local log start according to the backup. These records must be
+    /// in remote storage.
     remote: Range<Offset>,
     /// True if tiering was disabled with the option to delete the remote segments.
     is_dropped: bool,
@@ -68,6 +83,8 @@ impl Plan {
         let mut reads = stream::iter(reads).buffered(PARALLEL_PARTITIONS).enumerate();
         while let Some((at, scanned)) = reads.next().await {
             let mut scanned = scanned?;
+            // If the topic was deleted and later brought back with `ottla remote undelete`, it has used at
+            // least this leader epoch, even if no segment shows it.
             let undelete_epoch = descriptions.epochs.get(&to_scan[at].id.topic).copied().unwrap_or(0);
             scanned.chain.newest_epoch = scanned.chain.newest_epoch.max(undelete_epoch);
             self.add_partition(&to_scan[at], scanned);

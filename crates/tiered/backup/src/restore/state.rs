@@ -1,6 +1,14 @@
-//! The state that a restore writes to the new cluster's metadata, where nodes can read it without the bucket:
-//! the guards (the settings that protect data, such as the authorizer), the time of the restore, and the
-//! schema ids to skip.
+//! The state that a restore leaves in the new cluster's metadata, where nodes can read it without the bucket.
+//! It is stored as internal keys among the cluster-wide broker configs:
+//!
+//! - `GUARDS` has the first node's *guards*, the settings that protect data, such as the authorizer. Nodes
+//!   compare their own settings with them at startup, so that a weaker configuration does not expose the
+//!   restored data.
+//! - `EARLIEST_UNTIL` is the time until which groups without a committed offset begin at the log start,
+//!   because the backup may have missed them.
+//! - `AT` is the time of the restore.
+//! - The schema registry's id reservations are raised, because the lost cluster may have assigned ids after
+//!   its last backup. The bucket has upper bounds for those ids, which are called *ceilings*.
 
 use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
@@ -32,7 +40,7 @@ impl Plan {
     /// Returns the state records. The time of the restore comes last, so an image that has it has all the
     /// others too.
     pub(super) fn state_records(&self, now: Millis) -> Vec<MetadataRecord> {
-        // Backups have no local state, so none of these keys has a value yet.
+        // These keys are local to a cluster and are never backed up, so none of them has a value yet.
         let unset = Overrides::new();
         let mut writes = guard_writes(&guards::of(&self.config));
         if self.unknown_groups == UnknownGroups::Earliest {

@@ -1,7 +1,20 @@
-//! Decides which topics the new cluster has, and with which settings.
+//! The step of a restore that decides which topics the new cluster has, and with which configs.
 //!
-//! The bucket has two sources for a topic, which were written at different times: the metadata backup, and
-//! the topic's own object with its name and configs, its [`TopicDescription`]. The newer one wins.
+//! The metadata backup is written periodically, so it can miss the latest changes to topics. The bucket has
+//! two more kinds of objects that fill this gap:
+//!
+//! - A [`TopicDescription`] has the name, partition count and configs of one topic that has records in the
+//!   bucket.
+//! - A *notice* records that a topic was deleted, or was brought back with `ottla remote undelete`.
+//!
+//! [`Plan::merge_topics`] applies the descriptions that are newer than the metadata backup or whose topics it
+//! lacks, and removes the deleted topics. It then turns inherited defaults into topic configs wherever the
+//! new node has other defaults, so that a shorter default retention, for example, does not delete restored
+//! records.
+//!
+//! Which source is newer is decided by the metadata offset at which it was written. Offsets begin again with
+//! each *incarnation*, a cluster's lifetime from a format or a restore on, so the incarnation is compared
+//! first ([`MetadataPosition`]).
 
 use std::{
     cmp::Reverse,
@@ -86,12 +99,14 @@ impl Plan {
         let at =
             |one: &TopicDescription| metadata_position(&incarnations, one.incarnation, one.metadata_offset);
         let mut own: Vec<&TopicDescription> = intact.iter().filter(|one| at(one).is_some()).collect();
-        // Sort by priority, because the first description that claims a topic name keeps it.
+        // A topic may have been deleted and recreated, so several descriptions can have the same name. The
+        // first one to be applied keeps the name, so put live topics before deleted ones, and newer before
+        // older.
         own.sort_by_key(|one| (deleted.contains(&one.id), Reverse(at(one))));
         let mut newer: BTreeMap<TopicId, &TopicDescription> = BTreeMap::new();
         for one in own.into_iter().filter(|one| with_deleted || !deleted.contains(&one.id)) {
-            // A description gets its name if the name is free, if it is newer than the metadata backup, or if
-            // the topic with that name is deleted. A deleted topic never displaces another, live one.
+            // A description is applied if no topic has its name, if it is newer than the metadata backup, or
+            // if the topic with that name is deleted. A deleted topic never displaces another, live one.
             let wins = self.image().topic(&one.name).is_none_or(|same_name| {
                 let is_newer = at(one) > backup_at && (same_name.id == one.id || !deleted.contains(&one.id));
                 let is_gone = same_name.id != one.id && deleted.contains(&same_name.id);
@@ -192,8 +207,9 @@ fn put_topic(image: &mut Image, topic: &TopicDescription) {
     for (key, value) in &topic.own {
         set_config(image, &topic.name, key, Some(value));
     }
-    // If the mirror is not in the metadata, no command could make its mirror topic writable, so the topic is
-    // released here. Unreadable state is kept for a newer version.
+    // A mirror topic is read-only while it is replicated from another cluster. If its mirror is missing from
+    // the restored metadata, no command could make it writable, so its mirror state is removed here. State
+    // that this version cannot read is kept for a newer one.
     let configs = image.topic_config(&topic.name);
     if let Ok(Some(copy)) = TOPIC.get(configs)
         && !MIRRORS.at(copy.name).is_set(image.configs.broker_default())

@@ -1,5 +1,15 @@
-//! Backs up the changes that cannot wait for the next round: a group's first commit in a topic, and changes
-//! of ACLs and users. Clients wait for these writes.
+//! Backs up the changes that cannot wait for the next *round*, the backup task's periodic write of the
+//! cluster's state to the bucket. The task spends the time between two rounds in [`store_until_round`].
+//!
+//! Two kinds of changes are urgent, and the response to the client is delayed until they are stored:
+//!
+//! - A group's first offset commit in a topic, because a restore cannot set offsets for a group that the
+//!   backup lacks. The group's partition of `__consumer_offsets` (its *shard*) is written.
+//! - A change of ACLs or users, because a restore would otherwise bring revoked access back. The metadata is
+//!   written, as it is for the other changes in [`UrgentMetadata`].
+//!
+//! Writes are at least [`PAUSE`] apart. After [`PROMPT_CHANGES`] changes between two rounds (a *flood*),
+//! commits no longer wait for the backup, and the pause grows to [`LONG_PAUSE`] unless ACLs or users change.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -23,9 +33,11 @@ const LONG_PAUSE: Duration = Duration::from_secs(20);
 pub(super) struct UrgentMetadata {
     /// ACLs and users, because an older state may grant access that has been revoked.
     security: Arc<Security>,
-    /// True for each internal topic that exists. A restore needs these topics for the positions.
+    /// True for each internal topic that exists. A restore needs these topics to restore the offsets of
+    /// groups.
     has_topics: [bool; 3],
-    /// The leader epoch of the metadata's writer. The previous writer may have missed a change.
+    /// The leader epoch of `__remote_log_metadata-0`, whose leader writes the metadata. A new leader writes
+    /// it at once, because the previous one may have missed a change.
     writer_epoch: Option<LeaderEpoch>,
 }
 

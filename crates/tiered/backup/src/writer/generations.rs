@@ -1,7 +1,13 @@
-//! Stores the objects of a backup round, verifies them by reading them back, and deletes old generations.
+//! Stores the objects of a backup *round* (one periodic run of the backup task), verifies them by reading
+//! them back, and deletes old ones.
 //!
-//! A part of the backup ([`BackupSection`]) is never overwritten. Each write creates a new object, a
-//! *generation*, and the one with the greatest name is current.
+//! The backup consists of *parts* ([`BackupSection`]), such as the metadata or the committed offsets of one
+//! partition of `__consumer_offsets`. A part is never overwritten. Each write creates a new object, a
+//! *generation*, whose name has the writer's leader epoch and the time. The object with the greatest name is
+//! current, so a delayed write by a deposed leader cannot replace newer data.
+//!
+//! Objects in a format that this release does not know were written by a newer release, and are neither
+//! superseded nor deleted.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -41,8 +47,8 @@ impl Round<'_> {
         epoch: LeaderEpoch,
         entries: Vec<Bytes>,
     ) -> Result<(BackupObjectName, u64), String> {
-        // Skip the first entry of the metadata, because its offset also grows with changes that are not
-        // backed up.
+        // Skip the first entry of the metadata. It has the metadata offset, which also grows with changes
+        // that are not backed up, such as those of an ISR.
         let compared = &entries[usize::from(part.is_metadata())..];
         let mut hasher = DefaultHasher::new();
         block_in_place_if(entries.len() > MANY_ENTRIES, || compared.hash(&mut hasher));
@@ -62,8 +68,14 @@ impl Round<'_> {
         }
     }
 
-    /// Returns the epoch for the name of a part's next object. If the bucket already has a higher epoch, this
-    /// broker adopts it, unless another live broker may still be writing the part. See [`WriterEpoch`].
+    /// Returns the epoch for the name of a part's next object, which is normally this broker's leader epoch,
+    /// `epoch`.
+    ///
+    /// If the bucket already has a higher epoch, there are two explanations. This broker may have been
+    /// deposed, and then keeps its own epoch, so that its objects lose. Or the cluster's metadata was rolled
+    /// back, and it must adopt the higher epoch, or its objects would never become current. It assumes the
+    /// first if the part is listed in another live broker's `Valid` object, which names the objects that a
+    /// broker keeps up to date.
     async fn winning_epoch(&self, part: BackupSection, epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
         let own = self.previously_written.get(&part).map(|(name, _)| *name);
         let higher = match self.listed.writer_epoch(part, epoch, own) {

@@ -1,5 +1,14 @@
 //! Decides which object of a backup section is current when several brokers have written it, and which older
 //! objects can be deleted.
+//!
+//! A *section* is one part of the cluster's backup, such as the metadata, or the committed offsets in one
+//! partition of `__consumer_offsets`. Its objects are never overwritten. Each write adds a *generation*,
+//! named by the writer's leader epoch and the time, and the greatest name is the current one, so a deposed
+//! leader's late write cannot hide its successor's.
+//!
+//! That order fails if the cluster's metadata is rolled back, for example to an old disk snapshot, because
+//! the real leader may then have a lower epoch than the objects in the bucket. [`WriterEpoch`] tells when a
+//! writer must therefore adopt the higher epoch.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +20,8 @@ use super::{
     object::{BackupObjectName, BackupSection},
 };
 
-/// Number of objects that a section without a history keeps. Older ones are deleted.
+/// Number of objects that a section keeps, unless it is one of those whose older objects a restore may need
+/// (see `history.rs`). Further ones are deleted.
 const GENERATIONS: usize = 3;
 
 /// The objects of a backup, from one listing.

@@ -1,9 +1,14 @@
-//! Thins out the history of consumer positions in a backup (ADR 0044).
+//! Decides which old backups of committed offsets are deleted (ADR 0044).
 //!
-//! A restore may need positions that are older than the newest ones, but keeping every object would cost too
-//! much. Time is therefore divided into intervals, called cells, that get wider with age, and each cell keeps
-//! only its last object. A year of changes every minute leaves about 80 objects. At worst, a wrong clock
-//! makes consumers reprocess more input after a restore.
+//! Committed offsets reach the bucket sooner than records do. An application that resumed at its newest
+//! commit after a restore would therefore skip input whose output is lost, so the restore goes back to older
+//! commits. For that, three sections of the backup keep a *history* of older objects: `Offsets` (the commits
+//! of groups), `Sources` (the same for Kafka Connect), and `Ends` (log end offsets recorded after these,
+//! which show how much output belongs to them).
+//!
+//! Keeping every object would cost too much. Time is therefore divided into intervals, called *cells*, that
+//! get wider with age, and each cell keeps only its last object. A year of changes every minute leaves about
+//! 80 objects. At worst, a wrong clock makes consumers reprocess more input after a restore.
 
 use super::object::{BackupObjectName, BackupSection};
 
@@ -26,7 +31,8 @@ pub(super) fn thinned_out(names: &[BackupObjectName]) -> Vec<BackupObjectName> {
         let name = names[*index];
         let width_bits = (newest.at.0.abs_diff(name.at.0) / AGE_PER_WIDTH).max(1).ilog2();
         let shares_cell = |other: BackupObjectName| other.at.0 >> width_bits == name.at.0 >> width_bits;
-        // Also keep the first `Ends` object of a cell, because it covers the last positions that other
+        // Also keep the first `Ends` object of a cell. Committed offsets are usable only with log ends that
+        // were recorded after them, and this is the earliest such object for the last offsets that other
         // brokers wrote in the previous cell.
         let is_first_ends = matches!(name.section, BackupSection::Ends(_)) && !shares_cell(names[index - 1]);
         shares_cell(names[index + 1]) && !is_first_ends

@@ -1,4 +1,8 @@
-//! Names and framing of a backup's objects.
+//! The names and the format of the objects in which brokers back up the cluster's state, such as its metadata
+//! and committed offsets, so that a lost cluster can be restored from the bucket.
+//!
+//! The state is divided into *sections* ([`BackupSection`]), each with its own objects. Once per backup
+//! interval, in a *round*, each broker writes those of its sections that have changed.
 //!
 //! An object is never overwritten. Each write creates a new one, and the object with the greatest name is the
 //! current one for its section, so a delayed write cannot replace newer data.
@@ -26,19 +30,23 @@ pub enum BackupSection {
     Metadata,
     /// A second copy of the metadata, in case the first is corrupt.
     MetadataCopy,
-    /// The positions of the groups in one partition of `__consumer_offsets`, written by its leader.
+    /// The committed offsets of the groups in one partition of `__consumer_offsets`, written by its leader.
     Offsets(i32),
-    /// The last stable offsets of the compacted partitions that a broker leads. Some of these partitions hold
-    /// Kafka Connect's source offsets.
+    /// The last stable offsets of the compacted partitions that a broker leads. Kafka Connect keeps its
+    /// source offsets in such partitions, and a restore needs these earlier log ends to rewind source
+    /// connectors, as it rewinds groups.
     Sources(NodeId),
-    /// The log end offsets of the partitions that a broker leads, with the names of the position objects that
-    /// were written before them.
+    /// The log end offsets of the partitions that a broker leads, with the names of the `Offsets` and
+    /// `Sources` objects that were written before them. Whatever applications had produced to these
+    /// partitions at those committed offsets lies before these ends, so a restore can choose committed
+    /// offsets whose output it has.
     Ends(NodeId),
     /// The log starts that a broker has seen as a leader.
     Starts(NodeId),
     /// The settings of a broker.
     Settings(NodeId),
-    /// The names of a broker's objects that were still up to date in its last round.
+    /// The names of a broker's objects that were still up to date in its last round. An unchanged section is
+    /// not written again, so the time in an object's name does not tell this.
     Valid(NodeId),
 }
 
@@ -159,7 +167,9 @@ pub fn all_backups(prefix: &str) -> String {
     format!("{prefix}ottla-backup/")
 }
 
-/// Returns the name prefix of one backup's objects, with a trailing slash.
+/// Returns the name prefix of one backup's objects, with a trailing slash. Each format or restore of a
+/// cluster begins a separate backup, named by `incarnation`, the topic id of the cluster's
+/// `__remote_log_metadata`.
 pub fn one_backup(prefix: &str, incarnation: TopicId) -> String {
     format!("{}{incarnation}/", all_backups(prefix))
 }

@@ -1,8 +1,13 @@
-//! Decides whether the leader of a compacted partition continues the newest series of its backup, or begins a
-//! new one (ADR 0042).
+//! Decides what the leader of a compacted partition writes next to the partition's backup in the bucket (ADR
+//! 0042). Compacted topics cannot be tiered, so their leaders back them up periodically instead.
 //!
-//! A series begins with a copy of the whole log, and then grows by the new records. Since it is never
-//! compacted, it is replaced when it gets too old or too large, and also when the log no longer matches it.
+//! A backup is a *series* of objects, called *chunks*, that hold record batches. The first chunks copy the
+//! whole log, and later ones add the new records. A chunk that reached the last stable offset is a *restore
+//! point*. A restored log may end only at such a chunk, because elsewhere a key may be missing whose old
+//! value was compacted away.
+//!
+//! A series is never compacted, so the leader begins a new one when it gets too old or too large, and also
+//! when the log no longer matches it. See [`SeriesSummary::step`].
 
 use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, Offset};
@@ -39,8 +44,10 @@ impl LogState {
     }
 }
 
-/// True if the backup that ends with `last` has records that the log lacks. A higher leader epoch takes
-/// precedence over a higher end offset. `is_incomplete` is true if the log has lost files.
+/// True if the backup that ends with `last` has records that the log lacks, in which case an elected replica
+/// is restored from the backup before it leads. A higher leader epoch takes precedence over a higher end
+/// offset. `is_incomplete` is true if the log has lost files, so that it is behind even if both end at the
+/// same offset.
 pub fn is_behind(log: &Lineage, is_incomplete: bool, last: &ChunkName) -> bool {
     let Lineage { log_start, log_end, .. } = *log;
     let order = match log.epochs.epoch_of(log_end - 1) {
@@ -102,6 +109,7 @@ impl SeriesSummary {
         let Lineage { log_start, log_end, .. } = log.lineage;
         let last = &self.last;
         let has_new_start = log_start > last.log_start;
+        // All records of the series have been deleted from the log.
         if has_new_start && log_start >= last.end {
             return BackupStep::Renew;
         }
@@ -113,6 +121,7 @@ impl SeriesSummary {
         if log.last_stable_offset < last.end {
             return BackupStep::UpToDate;
         }
+        // A restore cannot use the last chunks yet, so reach a restore point before considering a new series.
         if !last.is_restore_point {
             return BackupStep::Continue;
         }

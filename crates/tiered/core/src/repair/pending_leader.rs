@@ -1,6 +1,16 @@
 //! Decides whether a pending leader keeps its local log, or discards it and continues after the remote
-//! segments. A pending leader is an elected replica that serves no clients until its log has been compared
-//! with the bucket.
+//! segments. A *pending leader* is an elected replica that serves no clients until its log has been compared
+//! with the bucket, because it would reuse offsets if the bucket had newer records.
+//!
+//! The bucket's listing decides, because the catalog (the segments recorded in `__remote_log_metadata`) may
+//! have lost the same tail as the log. The caller proceeds in this order:
+//!
+//! 1. It lists the partition's objects into a [`PartitionInventory`], and takes the intact segments from it.
+//! 2. [`drop_late_uploads`] removes the segments that a deposed leader finished too late.
+//! 3. [`plan`] chooses the step.
+//! 4. If the log is to be discarded, [`resumed_prefix`] returns its replacement: a *remote prefix*, which is
+//!    the offsets, leader epochs and producer state of the records in the bucket, without the records
+//!    themselves.
 
 use std::{collections::HashSet, ops::Range, sync::Arc};
 
@@ -55,7 +65,8 @@ impl PartitionInventory {
         }
     }
 
-    /// Returns the end of the deleted segments, also of those that only the bucket knows.
+    /// Returns the greatest end offset of a deleted segment, whether the deletion is recorded in the catalog
+    /// or only by a marker object in the bucket.
     pub fn deleted_end(&self, catalog: &PartitionSegments) -> Offset {
         self.scan.marked.iter().map(|segment| segment.offsets.end).fold(catalog.deleted_end(), Offset::max)
     }
@@ -92,7 +103,9 @@ pub fn plan<'a>(
         }
         PendingLeaderStep::Lead => {
             let Some(lost_start) = pending_leader.lost_start else { return PendingLeaderStep::Lead };
-            // Remote segments that are only missing keep their offsets, because an operator may restore them.
+            // The oldest local segments are lost, from `lost_start` on. The log start may skip them only if
+            // all earlier records were deleted. If their objects are merely missing, an operator may restore
+            // them.
             let is_remote_part_deleted = log.log_start < lost_start && lost_start <= deleted_end;
             match segment_before(log, lost_start, intact) {
                 Some(last) => PendingLeaderStep::AttachRemotePrefix(last),
@@ -119,8 +132,8 @@ pub fn resumed_prefix(
         return Err(gap.clone());
     }
     // If the catalog does not know the last segment, the cluster may be running on old disks and would hand
-    // out producer ids again. Forget the producers, because a new producer's batches would otherwise be taken
-    // for duplicates.
+    // out the same producer ids again. Expire all producers, because a new producer's batches would otherwise
+    // be taken for duplicates.
     if recovered.segments.last().and_then(|last| catalog.state(last.id)) != Some(SegmentState::CopyFinished) {
         recovered.prefix.producers.expire(Millis(0), i64::MIN);
     }

@@ -1,7 +1,12 @@
-//! Decides which of the segments found in the bucket make up the log of a partition.
+//! Reconstructs the log of a partition from the segments found in the bucket. A restore of the cluster uses
+//! this, and so does an elected replica that is behind the bucket or has lost its oldest local segments.
 //!
-//! Segments of different leaders can overlap or contradict each other. The newest segment therefore ends the
-//! log, and its leader epochs decide which of the others belong to it.
+//! Segments of different leaders can overlap, and after an unclean election they can hold different records
+//! at the same offsets. The newest segment therefore ends the log. Its indexes list the leader epochs of the
+//! whole log, and these decide which of the other segments belong to it.
+//!
+//! No records are downloaded. The result is a `RemotePrefix`: the log start, the leader epochs and the
+//! producer state with which a replica continues after the remote records.
 
 use std::ops::Range;
 
@@ -44,7 +49,8 @@ impl RecoveredLog {
     }
 
     /// Returns the log that ends with the last of the sorted `segments`. `epochs` and `producers` are from
-    /// that segment's indexes. `remote` has the log start and the local start in the backup.
+    /// that segment's indexes. `remote` is the range from the log start to the local log start as last known,
+    /// from the cluster's backup or from the replica's own log.
     pub fn new(
         segments: Vec<RemoteSegment>,
         epochs: &[(LeaderEpoch, Offset)],
@@ -65,6 +71,7 @@ impl RecoveredLog {
         let mut epochs = LeaderEpochs::new(epochs.iter().chain(&last.epochs).copied());
         epochs.truncate_to(end);
         let mut lineage = Lineage { epochs, log_start, local_start: end, log_end: end };
+        // A temporary catalog selects the segments whose epochs match, by the same rules as for reads.
         let mut catalog = Catalog::default();
         recovered.records().for_each(|record| catalog.apply(record));
         let ranges: Vec<_> = catalog.of(last.partition).chain(&lineage, log_start).collect();
@@ -88,8 +95,9 @@ impl RecoveredLog {
         recovered
     }
 
-    /// Returns the remote part of `log`, which may end within the segment `last`. `epochs` and `producers`
-    /// are from that segment's indexes.
+    /// Returns the remote prefix for a replica that has lost its oldest local segments and keeps the rest of
+    /// `log`. The prefix ends with the segment `last`, or within it if the local log begins there. `epochs`
+    /// and `producers` are from that segment's indexes.
     ///
     /// The replica keeps its `log_start` even if the oldest segments are missing, because an operator may
     /// restore them. If they have expired, it moves the log start once it leads. The remote part begins later
@@ -118,9 +126,12 @@ impl RecoveredLog {
         prefix
     }
 
-    /// Moves the log start back, as far as the segments reach without a gap.
+    /// Moves the log start back, as far as the segments reach without a gap, so that a restore test with
+    /// `--with-deleted` can read deleted records whose objects still exist.
     #[must_use]
     pub fn with_deleted_records(self) -> Self {
+        // The known epochs begin at the log start, so extend them backward with those of each older segment
+        // that holds the preceding offset.
         let mut backwards: Vec<_> = self.prefix.epochs.entries().iter().rev().copied().collect();
         for segment in self.segments.iter().rev() {
             let (epoch, start) =

@@ -1,4 +1,13 @@
-//! Selects the remote segments of one partition that its leader should start deleting.
+//! Selects the remote segments of one partition that its leader should start deleting. There are three
+//! occasions:
+//!
+//! - Retention in a tiered partition: [`Sweep::expiry`].
+//! - Tiering was turned off for the topic: [`Sweep::leftovers`]. Records that are still part of the log are
+//!   deleted only with the topic's *consent*, which is `remote.log.delete.on.disable=true`.
+//! - The topic was deleted and its grace period is over, so that all its objects are *purged*: `next_purged`.
+//!
+//! In the first two cases, the caller persists the new log start first. It then writes a marker object for
+//! each selected segment, and deletes the segment's objects after a grace period.
 
 use std::sync::Arc;
 
@@ -89,8 +98,10 @@ impl Sweep<'_> {
     }
 }
 
-/// Returns the [retirement](SegmentRecord::retirement) records that must precede the deletion of `obsolete`.
-/// Without them, a later leader would move its log start past segments that have not expired.
+/// Returns the [retirement](SegmentRecord::retirement) records for the `obsolete` segments that the log start
+/// has not passed. An ordinary deletion record implies that the log start has passed its segment, so a later
+/// leader would skip records that have not expired. A retirement starts the deletion without implying that,
+/// and must therefore be written first.
 pub fn retirements(obsolete: &[Arc<RemoteSegment>], log_start: Offset, wall: Millis) -> Vec<SegmentRecord> {
     let unpassed = obsolete.iter().filter(|segment| segment.offsets.end > log_start);
     unpassed.map(|segment| SegmentRecord::retirement(segment, wall)).collect()

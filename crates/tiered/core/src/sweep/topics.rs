@@ -1,8 +1,20 @@
-//! Decides what happens to the objects of a deleted or missing topic.
+//! Decides what happens to the objects of a topic that is deleted, or missing from the metadata.
 //!
-//! The progress of a deletion is recorded in notices, which are small objects next to the topic's
-//! description. A topic can be undeleted and deleted again. It keeps its id when that happens, but gets
-//! higher leader epochs, so the epoch in a notice or in the metadata tells which deletion it refers to.
+//! The objects of a deleted topic stay in the bucket for a grace period, during which an operator can
+//! *undelete* the topic. The progress is recorded in *notices*, small objects in `ottla-topics/`, so that any
+//! broker can continue. [`Notices::next_action`] takes these steps:
+//!
+//! 1. A broker that has applied the topic's deletion writes the `Deleted` notice, and the grace period
+//!    begins.
+//! 2. When the period is over, it writes the `Purged` notice and reads all notices again. An undelete writes
+//!    `Undeleted` and then reads them too, so at least one of the two sees the other.
+//! 3. It *purges* the topic, that is, deletes its objects.
+//!
+//! A topic that is merely missing, without an applied deletion or a notice, is *orphaned*. Its objects are
+//! kept, because the metadata may be outdated.
+//!
+//! A topic can be undeleted and deleted again. It keeps its id when that happens, but gets higher leader
+//! epochs, so the epoch in a notice or in the metadata tells which deletion it refers to.
 
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, Millis, TopicId};

@@ -1,5 +1,18 @@
-//! The driver's state of one tiered partition, from which it decides when a segment roll, an upload, expiry
-//! or a scrub is due.
+//! Decides which background jobs are due for one tiered partition that this broker leads. The *driver*, the
+//! task that schedules the jobs of all partitions, calls `evaluate_if_due` in each of its passes.
+//!
+//! | Job | Due when |
+//! |---|---|
+//! | `Copy` | a sealed segment is below the last stable offset, and its copy lag (KIP-1241) is over |
+//! | `Expiry` | retention moves the log start, or remote segments have to be marked or deleted |
+//! | `Scrub` | the catalog (the segments in `__remote_log_metadata`) is to be compared with the bucket |
+//!
+//! Each job goes from `Idle` to `Queued` here. The driver moves it to `Running` when a slot is free, and back
+//! to `Idle` when it ends.
+//!
+//! Records should not wait longer than `ottla.remote.copy.max.delay.ms` for their upload, so this file also
+//! tracks when each segment was first seen with records. If the active segment is overdue, the `Copy` job
+//! rolls it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -161,8 +174,10 @@ impl TrackedPartition {
             let schedule = scrub::schedule(shared, id, segments, &log, now);
             let is_scrub_due =
                 schedule.is_due(now, config.remote.scrub_interval_ms, config.remote.task_interval_ms);
-            // Expiry waits for a running scrub. It would mistake the scrub's slow upload for a failed one,
-            // because other segments in the catalog hold the same records.
+            // Expiry waits until a scrub has tried to fill a new gap in the catalog, because it could mistake
+            // the gap for deleted records. It also waits for a running scrub, which may be uploading a
+            // segment again. Expiry would mistake a slow upload for a failed one, because other segments in
+            // the catalog hold the same records.
             let must_expiry_wait =
                 schedule.has_new_gap() || self.jobs[JobKind::Scrub as usize].stage == Stage::Running;
             [copy, if must_expiry_wait { None } else { expiry }, is_scrub_due.then_some(Work::Scrub)]
@@ -194,7 +209,8 @@ impl TrackedPartition {
         } else {
             &[]
         };
-        // The leader of epoch 0 inherits no records, even if a producer sends old timestamps.
+        // A new leader estimates how long the records of its predecessor have waited. The leader of epoch 0
+        // has no predecessor, so it skips the estimate, which old producer timestamps would distort.
         if !std::mem::replace(&mut self.has_updated_first_seen, tiering.uploads_enabled)
             && log.leader_epoch > 0
         {

@@ -1,5 +1,18 @@
-//! The task that checks who owns the bucket. In each round, it writes this broker's heartbeat object if one
-//! is due, reads the claims, and publishes the result to the [`Owner`].
+//! The task that checks whether this cluster still owns the bucket, which a cluster restored from it may have
+//! taken over. The owner is named by *claims*, objects that are numbered by their *generation*, of which the
+//! highest counts.
+//!
+//! The task runs a *round* periodically, and whenever a caller of [`Owner`] waits for a confirmation:
+//!
+//! 1. If this cluster was the owner in the last round and a *heartbeat* is due, replace this broker's
+//!    heartbeat object. A restore watches these objects to tell whether the cluster is still running.
+//! 2. List the claims. If there is none, write the first one.
+//! 3. Publish the result to the [`Owner`]. Ownership counts only after a heartbeat in that generation, so a
+//!    round that first finds the claim reports `AwaitingHeartbeat`, and the next one follows at once.
+//!
+//! The old heartbeat is read before it is replaced. If another process keeps writing it, a *clone* is running
+//! from a copy of this broker's disk. If it shows that the metadata was rolled back and has lost config
+//! changes, the round writes a *hold* object, which suspends the deletions of all brokers.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -150,8 +163,10 @@ impl Rounds<'_> {
         }
     }
 
-    /// Writes the first claim of a bucket that has no owner. Returns the status of the round instead if the
-    /// catalog is not ready, or if this may not be the bucket that holds the catalog's segments.
+    /// Writes the first claim of a bucket that has no owner. A wrong URL or a missing mount looks like such a
+    /// bucket too, so this first looks for some segments that the catalog (`__remote_log_metadata`) lists.
+    /// Returns the status of the round instead of claiming if the catalog is not ready, or if this may be the
+    /// wrong bucket.
     async fn claim_unowned(
         &mut self,
         identity: &ClusterIdentity,

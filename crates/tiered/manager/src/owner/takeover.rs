@@ -1,4 +1,16 @@
 //! Gives a bucket a new owner, for a restore and for `ottla remote claim`.
+//!
+//! Only one cluster may change a bucket. It is named by *claims*, objects that are numbered by their
+//! *generation*, of which the highest counts, and each of its brokers regularly replaces a *heartbeat*
+//! object. A restore takes these steps:
+//!
+//! 1. [`Takeover::begin`] reads the claims and the heartbeats.
+//! 2. [`Takeover::refuse_live_owner`] watches the heartbeats, and fails if one changes, because the old owner
+//!    is then still running.
+//! 3. [`Takeover::fence`] writes the next claim. Brokers check the claims before they change the bucket, so
+//!    this also stops an old owner that comes back later.
+//! 4. [`Takeover::live_broker`] tells whether an old broker came back just before the claim. It may have
+//!    uploaded more segments, so the restore then reads the bucket again.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -102,7 +114,8 @@ impl Takeover {
         })
     }
 
-    /// Writes the next claim, and returns its generation. From then on, the old owner's confirmations fail.
+    /// Writes the next claim, and returns its generation. From then on, the old owner's brokers refuse to
+    /// change the bucket. `parent` is the generation whose logs the new owner continues.
     ///
     /// # Errors
     /// A message with the remedy, if the store fails or another cluster has claimed the bucket in the

@@ -1,8 +1,15 @@
-//! Finds the aborted transactions that overlap a read of remote records.
+//! Finds the aborted transactions that a `read_committed` fetch of remote records must report.
 //!
-//! A segment lists an aborted transaction only if it contains the abort marker, which may come many segments
-//! after the records. If transactions are still open at the end of a read, an [`AbortScan`] therefore goes
-//! through the indexes of later segments until their outcome is known or the local log begins.
+//! They come from each segment's *layout*, its downloaded manifest and indexes. A segment lists an aborted
+//! transaction only if it contains the abort marker, which may come many segments after the records. If
+//! transactions are still open at the end of a read, an [`AbortScan`] therefore goes through the layouts of
+//! later segments until their outcome is known or the local log begins.
+//!
+//! A layout that is not cached must be downloaded first. The read then returns `Pending`, and the scan's
+//! progress is saved, so that the retried read resumes it even if earlier layouts have been evicted.
+//!
+//! Throughout this file, a segment's `offsets` are those at which it holds the log's records. They end before
+//! the segment does if an unclean election has replaced its last records.
 
 use std::{
     ops::Range,
@@ -48,9 +55,13 @@ fn collect(
     offsets.end == layout.segment.offsets.end && offsets.end >= end && open.all(|start| start >= end)
 }
 
-/// True if the log contains the segment up to its end, and the segment records that transactions that are
-/// open at its end were aborted later. A read must stop there, because later remote segments may not know
-/// where these transactions end.
+/// True if transactions are open at the segment's end that are known to have been aborted later, and the log
+/// contains the segment up to that end. Ottla uploads only stable segments, and keeps only aborted
+/// transactions open in their producer snapshots.
+///
+/// A read must stop at the end of such a segment, so that it can report these transactions from that
+/// snapshot. The later segment with the marker may not list them, if its uploader had discarded its log and
+/// replicated it again.
 pub(super) fn has_later_aborts(layout: &SegmentLayout, offsets: &Range<Offset>) -> bool {
     layout.indexes.are_open_aborted
         && offsets.end == layout.segment.offsets.end
@@ -59,7 +70,7 @@ pub(super) fn has_later_aborts(layout: &SegmentLayout, offsets: &Range<Offset>) 
 
 impl Caches {
     /// Continues the scan that a read is waiting for, if any. Until the scan is complete, the read must not
-    /// demand its own [`SegmentLayout`], because that could evict the layout that the scan needs.
+    /// request its own [`SegmentLayout`], because that could evict the layout that the scan needs.
     pub(super) fn resume_abort_scan(
         &mut self,
         segments: &PartitionSegments,

@@ -1,7 +1,17 @@
-//! Serves a read from the cached batches, and schedules read-ahead for it.
+//! Serves a fetch of remote records from the cache, and starts the downloads that the next fetches will need.
 //!
-//! Batches are downloaded and cached in spans of consecutive chunks. A span is marked as spent once its
-//! reader is done with it, so that it is evicted first, and as protected if the reader will come back for it.
+//! Segments are divided into *chunks* of whole batches, which are downloaded and cached in *spans* of
+//! consecutive chunks. Locating them takes the segment's *layout*, its manifest and indexes, which is cached
+//! too. A read takes these steps:
+//!
+//! 1. Look up the *chain*, the consecutive remote segments from the fetch offset on.
+//! 2. Gather the batches that are in memory. If the first one is not, queue its download and return
+//!    `Pending`, so that the caller retries later.
+//! 3. For `read_committed`, add the aborted transactions.
+//! 4. Mark the spans that the reader has finished as *spent*, so that they are evicted first, and *protect*
+//!    from eviction those that it will come back for.
+//! 5. Read ahead. Reads that follow each other form a *stream*, whose read-ahead *window* grows with the
+//!    bytes that it has read.
 
 use std::{
     ops::Range,
@@ -52,7 +62,7 @@ impl Caches {
         Poll::Ready(Ok(gathered.records))
     }
 
-    /// Collects the consecutive batches that are in memory. Demands the first one if it is not.
+    /// Collects the consecutive batches that are in memory. If the first one is not, queues its download.
     fn gather(&mut self, chain: &Chain, read: &RemoteRead, now: Millis) -> CachePoll<GatheredBatches> {
         let mut out = GatheredBatches::default();
         for SegmentRange { segment, offsets } in &chain.segments {

@@ -48,7 +48,8 @@ pub(super) async fn catch_up(
     backups: &dyn CompactedBackups,
     pending_leader: &PendingLeader,
 ) -> Result<bool, String> {
-    // Reading the history requires `__remote_log_metadata`, which outdated cluster metadata may lack.
+    // The history tells which backups belong to this cluster or to those that it was restored from. Reading
+    // it requires the topic id of `__remote_log_metadata`, a topic that outdated cluster metadata may lack.
     shared.metadata.want_topic();
     let history = shared.owner.history().await?;
     match backups.restore_records(&shared.bucket, &history, pending_leader).await? {

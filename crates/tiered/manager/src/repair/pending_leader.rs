@@ -2,9 +2,17 @@
 //!
 //! An elected replica may lack records that are already in the bucket, for example after an unclean election
 //! or because its disk is an old snapshot. If it accepted writes, it would reuse their offsets, so it starts
-//! as a pending leader, which serves no clients. Each pending leader gets a task that compares its log with
-//! the bucket, repairs the log if necessary, and then releases the replica. Without signs of data loss, one
-//! short listing is normally enough.
+//! as a *pending leader*, which serves no clients. Each pending leader gets a task with these steps:
+//!
+//! 1. If the topic is untiered in the metadata, but the bucket describes it as tiered and has newer records,
+//!    the metadata is outdated too. Wait until the operator changes the topic's config.
+//! 2. If the replica is known to have lost records, make sure that this is the right bucket. It must have a
+//!    *claim* of this cluster, the object with which a cluster becomes a bucket's owner.
+//! 3. If nothing indicates a loss, or the topic is compacted, make one *short listing*, which only looks for
+//!    objects newer than the log. Normally there are none, and the next step is skipped.
+//! 4. Compare the log with the bucket in full, and repair it: from the remote segments (`resume`), or for a
+//!    compacted topic from its backup (`compacted`).
+//! 5. Release the replica, so that it serves clients.
 
 use std::{sync::Arc, time::Duration};
 
@@ -32,7 +40,8 @@ const PARALLEL_CHECKS: usize = 32;
 /// Time without any response from the object store after which a warning is logged, or a partition that
 /// allows unclean elections leads without a check.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum wait for the catalog to load. After that, all manifests of the partition are read instead.
+/// Maximum wait for this broker to read `__remote_log_metadata`, which only saves requests. After that, the
+/// manifests of all the partition's segments are read from the bucket instead.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time that an untiered partition waits for the object store before it leads without a check.
 const UNTIERED_TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,7 +95,8 @@ impl PendingLeaderChecks {
     /// Compares the log with the bucket, and then activates the replica, retrying until it is no longer
     /// pending.
     async fn check_and_release(self: Arc<Self>, pending_leader: PendingLeader) {
-        // A restore test must not pick up segments that the live cluster has uploaded since.
+        // A restore test is a temporary cluster that reads the live cluster's bucket. It must not pick up the
+        // segments that the live cluster has uploaded since the restore.
         if !self.shared.owner.is_restore_test() {
             self.wait_for_lost_tiering(&pending_leader).await;
             tokio::select! {
@@ -195,7 +205,8 @@ impl PendingLeaderChecks {
             };
             match result {
                 Ok(true) => return,
-                // The replica must wait for its next leader epoch.
+                // The controller has just raised the leader epoch, because the current one was used before.
+                // The replica must wait for the new epoch.
                 Ok(false) => {}
                 Err(reason) => self.warn(pending_leader, &reason),
             }

@@ -1,5 +1,19 @@
-//! Compares the log of a pending leader, an elected replica that serves no clients yet, with the bucket. If
-//! the log is behind, it continues after the last uploaded segment.
+//! Compares the log of a *pending leader* with its remote segments, and repairs the log. A pending leader is
+//! an elected replica that serves no clients yet, because it would reuse offsets if the bucket had newer
+//! records.
+//!
+//! [`catch_up`] lists the partition's objects, and carries out the step that `plan` chooses:
+//!
+//! | Finding | Step |
+//! |---|---|
+//! | The leader epoch was used before (rolled-back metadata) | Ask the controller for a higher one |
+//! | The log is behind the bucket | Discard it, and continue after the last remote segment |
+//! | The log is empty, and ends before deleted segments | Start after them, so that no offset is reused |
+//! | The oldest local segments are lost, but were uploaded | Serve them from the bucket |
+//! | They are lost, and all remote segments are deleted | Advance the log start |
+//!
+//! No records are downloaded. The replica only needs a *remote prefix*: the offsets, leader epochs and
+//! producer state of the records before its local log, which come from the indexes of a remote segment.
 
 use bytes::Bytes;
 use ottla_codec::messages::{
@@ -33,7 +47,8 @@ const REPAIR_OBJECTS: &str = "Restore the segment's objects, or delete them to d
 /// # Errors
 /// A message that states the cause and the remedy.
 pub(super) async fn catch_up(shared: &JobContext, pending_leader: &PendingLeader) -> Result<bool, String> {
-    // Reading the history requires `__remote_log_metadata`, which outdated cluster metadata may lack.
+    // Segments of other clusters are recognized with the help of the topic id of `__remote_log_metadata`.
+    // Outdated cluster metadata may lack that topic, so have it created.
     shared.metadata.want_topic();
     let catalog =
         shared.metadata.with(pending_leader.replica.id(), PartitionSegments::clone).unwrap_or_default();
@@ -41,7 +56,9 @@ pub(super) async fn catch_up(shared: &JobContext, pending_leader: &PendingLeader
     let state = block_in_place(|| pending_leader.log()).ok_or(NO_DISK)?;
     let log = &state.lineage;
     if catalog.finished().any(|segment| inventory.lacks(&segment) && is_behind(log, &segment)) {
-        // The objects may have expired, or this broker may be connected to the wrong bucket.
+        // The catalog (`__remote_log_metadata`) lists newer segments that the bucket lacks. They may have
+        // expired, but this broker may also be connected to the wrong bucket, so confirm that this cluster
+        // owns it.
         shared.owner.confirm().await?;
     }
     let mut intact = inventory

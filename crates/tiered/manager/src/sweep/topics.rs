@@ -1,9 +1,18 @@
 //! Handles topics that have objects in the bucket, but are missing from the metadata.
 //!
-//! The objects are only purged if there is evidence that the topic was deleted, and only after the grace
-//! period. Otherwise the topic counts as orphaned and waits for an operator. The progress of a deletion is
-//! recorded in small objects called [`notices`]. One broker is responsible for each topic: the leader of the
-//! `__remote_log_metadata` partition to which the topic's partition 0 maps.
+//! The objects are *purged* (deleted) only if there is evidence that the topic was deleted, and only after a
+//! grace period in which an operator can undelete it. Without evidence, the topic is *orphaned* and waits for
+//! an operator. The progress of a deletion is recorded in small objects called [`notices`]: `Deleted` begins
+//! the grace period, and `Purged` precedes the purge.
+//!
+//! One broker is responsible for each topic: the leader of the `__remote_log_metadata` partition to which the
+//! topic's partition 0 maps. Each of its periodic *sweeps* takes these steps:
+//!
+//! 1. Collect candidates from the bucket's listing and from the *catalog*, the segments recorded in
+//!    `__remote_log_metadata`. This is skipped if the [`ListingTrigger`] is unchanged and no listing is due.
+//! 2. Read the notices of each candidate, and let `Notices::next_action` decide.
+//! 3. Carry out the action. Unless this broker has applied the topic's deletion itself, it first catches up
+//!    with the controller, because the topic may just be newer than its metadata image.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +38,7 @@ const STATES: [SegmentState; 3] =
 /// The state whose change triggers a new listing of the bucket.
 #[derive(Default, PartialEq, Eq)]
 struct ListingTrigger {
+    /// Number of topic deletions that the image has applied.
     removals: u64,
     /// Leaders of the catalog's partitions.
     leaders: Vec<NodeId>,
@@ -40,7 +50,7 @@ struct ListingTrigger {
 #[derive(Default)]
 pub(super) struct MissingTopicSweep {
     trigger: ListingTrigger,
-    /// Monotonic time at which the bucket is listed again even if `listing_trigger` has not changed.
+    /// Monotonic time at which the bucket is listed again even if `trigger` has not changed.
     next_listing: Millis,
     /// The last decision about each topic that is not in use.
     decided: BTreeMap<TopicId, (Presence, TopicCleanupAction)>,

@@ -1,4 +1,8 @@
 //! Searches for the quorum's leader, and logs what prevents an election.
+//!
+//! Raft's leader pushes its messages to the followers, so it cannot reach a controller whose address it does
+//! not know. While this controller knows no leader, it therefore *announces* itself: it sends a request
+//! without raft messages, but with its own endpoints, to the bootstrap servers and to all known members.
 
 use std::{sync::Weak, time::Duration};
 
@@ -85,8 +89,8 @@ pub(super) async fn announce(sender: Weak<SenderState>, quorum: Handle<Controlle
             // refused.
             requests.push(async move {
                 let response = peer.request::<OttlaRaftRequest>(0..=0, |_| request).await;
-                // No controller has helped so far, so another node may have taken over this address.
-                // Reporting that makes the peer reconnect eventually.
+                // This node still has no leader, possibly because another node has taken over this address.
+                // If the suspicion persists, the connection is replaced.
                 peer.suspect_wrong_node();
                 (address, response.ok().map(|(_, response)| ErrorCode(response.error_code)))
             });

@@ -1,9 +1,23 @@
-//! Chooses the connection (lane) for each raft message to one member.
+//! Chooses the path ([`Lane`]) that each raft message takes from this controller to one other member of the
+//! quorum. `route.rs` keeps one [`Backlog`] per member, sends the messages, and reports the outcomes here.
 //!
-//! On a slow link, entries and snapshots take seconds to transfer, and a heartbeat that queued up behind them
-//! would be late enough to cause an election. Small messages therefore overtake a long transfer on a second
-//! connection. If the transfer then fails, as it does with a wrong MTU, they stop overtaking, because the
-//! heartbeats would keep a leader in office that cannot commit anything.
+//! Messages normally use the main connection. There are two exceptions:
+//!
+//! - On a slow link, a *payload* (entries or a snapshot) takes seconds to transfer, and a heartbeat that
+//!   queued up behind it would be late enough to cause an election. Heartbeats and votes therefore overtake a
+//!   long transfer on a second connection, the *bypass*.
+//! - If this node is the leader and its requests do not get through, the member *polls*: it sends requests of
+//!   its own, and this node returns its messages in the responses. This ends as soon as the member responds
+//!   to one of this node's requests again.
+//!
+//! Overtaking is harmful if small messages get through but large ones never do, as with a wrong MTU, because
+//! the heartbeats would keep a leader in office that cannot commit anything. [`LinkState`] detects this:
+//!
+//! | Transition | Cause |
+//! |---|---|
+//! | `Healthy` to `Slow` | A bypass response or a poll arrives while a payload is still in flight. |
+//! | `Slow` to `Stuck` | A payload could not be delivered. Messages no longer overtake. |
+//! | any state to `Healthy` | A payload is delivered. |
 
 use std::collections::HashMap;
 
@@ -116,7 +130,8 @@ impl Backlog {
         }
     }
 
-    /// Records a response to an outgoing request. A refusal counts too, so that polling cannot bypass it.
+    /// Records a response to an outgoing request, which ends the use of polls. A response with an error
+    /// counts too, because otherwise polls would deliver the messages that the member has just refused.
     pub(super) fn record_response(&mut self) {
         self.requests = RequestState::Answered;
         self.is_polled = false;
@@ -127,8 +142,8 @@ impl Backlog {
         self.requests = RequestState::Failed;
     }
 
-    /// Records a poll. It has no effect while outgoing requests get responses, because the member then polled
-    /// only because this node was late.
+    /// Records a poll from the member. It has no effect if this node's last request was answered, because the
+    /// connection then works, and the member polled only because this node was late in sending.
     pub(super) fn record_poll(&mut self) {
         self.is_polled = self.requests != RequestState::Answered;
         if self.requests == RequestState::Waiting && self.link == LinkState::Healthy && !self.sizes.is_empty()

@@ -1,7 +1,19 @@
-//! The message queues for one member of the quorum, and the tasks that drain them.
+//! Queues this controller's raft messages for one other member of the quorum, sends them, and reports the
+//! outcome to raft.
 //!
-//! There is one queue for each [`Lane`], which is a path to the member: the main connection, a second one
-//! that bypasses long transfers, or the responses to the member's polls.
+//! A [`Route`] has one queue for each [`Lane`], which is a path to the member. [`Backlog`] chooses the lane
+//! for each message:
+//!
+//! - `Main` is the usual connection, and `Bypass` is a second one on which heartbeats and votes overtake a
+//!   long transfer. Each has a task that sends the queued messages in batches, one request at a time.
+//! - `Poll` is used while this node leads but its requests do not reach the member. The member then sends
+//!   requests that are marked as *polls*, and the queued messages are returned in the responses.
+//!
+//! Messages that cannot be delivered are dropped, because raft resends what is still needed.
+//!
+//! Two processes can have the same node id, for example if a controller was replaced and the old one is still
+//! running. Each response therefore contains the directory id of the responding process, and only the process
+//! that responds at the member's address may collect messages by polling.
 
 use std::{
     collections::HashMap,
@@ -140,7 +152,9 @@ impl Member {
         }
     }
 
-    /// Returns the encoded messages for the response to a poll of the process with this directory id.
+    /// Returns the encoded messages for the response to a poll. Returns none unless `directory`, the
+    /// directory id of the polling process, is the one that last responded at the member's address or, if
+    /// none has, the one in the metadata log.
     pub(super) fn answer_poll(&self, sender: &SenderState, directory: Uuid) -> Vec<Bytes> {
         let responding_directory = *self.directory.lock();
         if responding_directory.or_else(|| self.recorded_directory(sender)) != Some(directory) {
@@ -159,7 +173,9 @@ impl Member {
         Some(quorum.voters.iter().find(|voter| Some(voter.id) == node_of(self.raft_id))?.directory_id)
     }
 
-    /// Drops the messages that are waiting for a poll, once the member has responded to an outgoing request.
+    /// Switches back from polling once the member has responded to an outgoing request. Drops the messages
+    /// that are waiting for a poll, and reports them as undelivered if they include entries or a snapshot, so
+    /// that raft sends those again.
     fn end_polls(&self, sender: &SenderState) {
         self.backlog.lock().record_response();
         let dropped: Vec<Message> = drain(&mut self.poll_queue.lock()).collect();
@@ -183,6 +199,8 @@ impl Member {
         }
         let (_, mut response) = peer.request::<OttlaRaftRequest>(0..=0, |_| request).await?;
         if response.error_code != 0 {
+            // Another node may have taken over this address. If the errors persist, the connection is
+            // replaced.
             peer.suspect_wrong_node();
         }
         if let Some(quorum) = sender.quorum.get()

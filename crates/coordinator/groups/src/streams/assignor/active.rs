@@ -1,4 +1,17 @@
-//! Places the active copies of tasks.
+//! Chooses the member that runs each task of a Streams group as its active copy.
+//!
+//! The assignor calls [`place`] for the stateful tasks and then for the stateless ones. The members' task
+//! counts (their *loads*) must end up differing by at most one, which gives each member a [`Quota`]. Within
+//! that limit, tasks should stay where their state is:
+//!
+//! 1. Each task provisionally stays with its owner in the previous target assignment. The number of tasks by
+//!    which a member exceeds its quota is its *surplus*.
+//! 2. A task that has no owner, or whose owner has a surplus, moves to a member below its quota whose process
+//!    already has the task's state, for example from a standby copy.
+//! 3. Members that still have a surplus give up that many tasks.
+//! 4. Each task without an owner goes to the least loaded member.
+//!
+//! Members are identified by their index, and a task's owner is the first entry of its `copies`.
 
 use std::cmp::Reverse;
 
@@ -50,8 +63,8 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
             surplus[holder.member] += usize::from(!quota.take(loads, holder.member));
         }
     }
-    // Tasks without an owner are placed first. The others follow by descending partition, so that an owner
-    // loses some tasks of each subtopology.
+    // Step 2. Tasks without an owner come first. The others follow by descending partition number, so that an
+    // owner loses some tasks of each subtopology instead of all tasks of one.
     let mut order: Vec<usize> = (0..tasks.len()).collect();
     order.shared_sort_by_key(|&index| (tasks[index].copies.len(), Reverse(tasks[index].partition)));
 
@@ -71,7 +84,7 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
             surplus[owner] -= 1;
         }
     }
-    // As long as tasks are left, the least loaded member is below its quota.
+    // Step 4. The quota needs no check, because the least loaded member is below it while tasks are left.
     for task in tasks.iter_mut().filter(|task| task.copies.is_empty()) {
         let Some(member) = loads.least_loaded() else { return };
         loads.add_task(member);

@@ -1,7 +1,15 @@
-//! Tracks the number of tasks of each member.
+//! Tracks the *load* of each member of a Streams group, which is its number of tasks, while the assignor
+//! places the tasks one by one.
 //!
-//! Members are grouped by process, and processes by zone. Each level is sorted by load, so that the assignor
-//! finds the least loaded member without scanning all members.
+//! For each task, the assignor needs the least loaded member. For a standby copy, it needs one in a process
+//! that has no other copy of the task, and preferably with different values of the *rack-aware tags*, the
+//! client tags that `streams.rack.aware.assignment.tags` names. To find that member without scanning all
+//! members, [`Loads`] keeps three levels of sets that are sorted by load:
+//!
+//! 1. Each process (an instance of the application) has the loads of its members.
+//! 2. Each *zone* (the processes with equal values for all rack-aware tags) has the lowest load of each of
+//!    its processes.
+//! 3. `lowest` has the lowest load of each zone.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -108,6 +116,8 @@ impl Loads {
         self.set(member, self.members[member].tasks - 1);
     }
 
+    /// Changes a member's load. This may change the lowest load of its process and of its zone, so their
+    /// entries are removed from the levels above first, and inserted again afterwards.
     fn set(&mut self, member: usize, tasks: usize) {
         let process = &mut self.processes[self.process_of[member]];
         let zone = &mut self.zones[process.zone];

@@ -1,8 +1,15 @@
-//! Places the standby copies of stateful tasks.
+//! Chooses the members of a Streams group that keep the standby copies of stateful tasks, after the active
+//! copies have been placed.
 //!
-//! Copies are first placed on members that already have the task's state, and then improved in rounds. A copy
-//! moves to another member if it shares fewer rack-aware tag values with the task's other copies there. If
-//! the number of shared values is equal, it moves only to a member that has at least two tasks fewer.
+//! A process holds at most one copy of a task. The copies should also differ in their *rack-aware tags*
+//! (client tags such as the availability zone), and the members' task counts should be even:
+//!
+//! 1. Copies go to members that already have the task's state: first to its previous standbys, then to its
+//!    previous active owner, and then to other members with local state.
+//! 2. Each remaining copy goes to the member that shares the fewest tag values with the task's other copies,
+//!    and among those to the one with the fewest tasks.
+//! 3. The result is improved in rounds, until no copy moves. A copy moves to a member that shares fewer tag
+//!    values with the other copies or, if that number is equal, to one that has at least two tasks fewer.
 
 use std::collections::BinaryHeap;
 

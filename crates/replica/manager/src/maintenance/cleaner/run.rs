@@ -1,6 +1,17 @@
-//! Compacts one log in two passes. The first pass builds a map from each key to its latest offset in the
-//! dirty range. The second pass copies the records to keep, and replaces each group of old segments by one
-//! new segment.
+//! Compacts one log, after a cleaner thread has chosen it.
+//!
+//! The log's *dirty range* consists of the offsets that no earlier cleaning has covered. As in Kafka,
+//! [`CleanerRun::clean`] makes two passes over the *sealed* segments, those that no longer receive appends:
+//!
+//! 1. It builds a map from each key to its latest offset in the dirty range, or in as much of it as fits into
+//!    the map.
+//! 2. It copies the records to keep, and replaces each group of adjacent segments by one new segment.
+//!
+//! The rules about what to keep are in `Cleaning`, and this module does the I/O. The partition stays in
+//! service meanwhile, so retention or a truncation may remove the segments that are being read. The cleaning
+//! then skips them or stops, without an error. A segment whose copy does not fit on the disk is skipped, and
+//! the range stays dirty. Between reads and writes, the run pauses for the cleaner's rate limit and for
+//! client traffic.
 
 use std::{
     cell::Cell, hash::RandomState, io, ops::ControlFlow, slice, sync::atomic::Ordering, time::Duration,
@@ -156,8 +167,9 @@ impl CleanerRun<'_> {
     fn cleaning_params(&self) -> Result<CleaningParams, AbortReason> {
         let aborted = self.replica.aborted(0..self.log.dirty_range.end).ok_or(AbortReason::Stopped)?;
         let now = self.registry.clock.earliest();
-        // `now` is a lower bound for the time. A new delete horizon is stored as a timestamp, so it must
-        // count from the wall clock instead.
+        // `now` is a lower bound for the time, which is behind the wall clock while that clock is uncertain,
+        // so that nothing expires early. A new delete horizon is stored as a timestamp, so it must count from
+        // the wall clock instead.
         let lag_ms = self.registry.clock.wall().since(now).max(0);
         let delete_retention_ms = self.replica.settings.load().delete_retention_ms.saturating_add(lag_ms);
         Ok(self.replica.with(|state| {
@@ -260,7 +272,9 @@ impl CleanerRun<'_> {
         };
         match rewritten.map_err(|reason| reason.unless_outdated(group)) {
             Err(AbortReason::Failed(error)) if is_full(&error) => {
-                // Later segments may shrink enough to make room for this one.
+                // Continue, because later segments may shrink enough to make room for this one. Their
+                // tombstones and markers must now stay, because the skipped segment may still have the
+                // records that they refer to.
                 cleaning.keep_deletions();
                 self.skipped.set(Some(error));
                 Ok(group.iter().map(SealedSegment::size).sum())
@@ -279,7 +293,9 @@ impl CleanerRun<'_> {
         buffer: &mut Vec<u8>,
     ) -> Result<u64, AbortReason> {
         let last = self.copy(group, &mut new, cleaning, buffer)?;
-        // The new segment must contain `must_reach`. If necessary, an empty batch extends it.
+        // The new segment must extend into the last old segment (`must_reach`), because startup after a crash
+        // would otherwise keep that one in addition. If the retained records end earlier, an empty batch
+        // extends the new segment.
         let is_short = new.must_reach().is_some_and(|reach| new.next_offset() <= reach);
         if let Some(last) = last
             && is_short

@@ -1,4 +1,21 @@
-//! Applies a leader's responses to the log: appends whole batches unchanged, truncates the log, or clears it.
+//! Applies one partition of a leader's Fetch response to a follower's log.
+//!
+//! The replica fetcher calls [`Replica::append_as_follower`] for records, and
+//! [`Replica::reconcile_with_leader`] if the log must be truncated or cleared instead. Both return the log's
+//! new position, from which the fetcher continues. The decisions are made by the core (`state.partition`),
+//! which does no I/O: it receives events and returns `Effects`, which `perform` applies to the log and
+//! `publish` makes visible to readers.
+//!
+//! An append has these steps:
+//!
+//! 1. Parse the batches and verify their checksums, without a lock.
+//! 2. Discard the response if the leader or the log end has changed since the request.
+//! 3. Tell the core that the leader has responded. It may now decide to resync, that is, to clear the log and
+//!    replicate it again, if the log has lost records or cannot be compared with the leader's.
+//! 4. Write the batches unchanged, and report those that reached the log to the core.
+//! 5. Adopt the leader's high watermark and log start offset.
+//! 6. Sync (fsync) the log if the records must be durable before the next Fetch, because the leader takes the
+//!    offset of that Fetch as an acknowledgement of all earlier records.
 
 use std::sync::Arc;
 
@@ -121,8 +138,11 @@ fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, InvalidLeaderBa
     Ok(parsed)
 }
 
-/// Returns the time from which the producer of a batch counts as idle. An uncommitted batch has just come
-/// from its client, however old its timestamp is, and the client may retry it here after an election.
+/// Returns the time from which the producer of a batch counts as idle, for the expiry of its producer id.
+///
+/// This is normally derived from the batch's timestamp. An uncommitted batch, however, has just come from its
+/// client, however old its timestamp is. The client may retry it here after an election, so its producer must
+/// not expire early.
 fn append_time(batch: &BatchInfo, fetched: &LeaderRecords<'_>, is_mirrored: bool, wall: Millis) -> Millis {
     if is_mirrored || batch.last_offset < fetched.high_watermark {
         batch.assumed_append_time(wall)
@@ -159,7 +179,9 @@ impl Replica {
         let is_mirrored = self.settings.load().mirror.as_ref().is_some_and(|it| it.state.follows_source());
         let (result, wakeup, bytes) = self.with_guard(|state| {
             if !follows(state, fetched.leader) || state.partition.position().log_end != fetched.offset {
-                // After a failed sync, the fetcher repeats its old offset until a sync succeeds.
+                // After a failed sync, the records are in the log, but the fetcher repeats its old offset so
+                // as not to acknowledge them. `OutOfDate` makes it continue from the log end, so the sync
+                // must succeed first.
                 self.sync_if_due(state, &self.settings.load(), 0, now).ok_or(FollowError::Unsynced)?;
                 return Err(FollowError::OutOfDate);
             }
@@ -211,8 +233,8 @@ impl Replica {
         self.location().dir.upkeep_schedule.record_append(bytes);
         self.traffic.add(TopicCounter::ReplicationBytesIn, bytes);
         match result? {
-            // The new log start offset could not be stored. Without a retry, the replica would never get in
-            // sync.
+            // The leader has deleted all records of this log, but the new log start offset could not be
+            // stored. The error makes the fetcher retry, without which the replica would never get in sync.
             it if it.log_start < fetched.log_start && fetched.log_start == it.log_end => {
                 Err(FollowError::DiskFull)
             }
@@ -229,7 +251,9 @@ impl Replica {
         records: i64,
         now: Millis,
     ) -> Option<()> {
-        // The next Fetch can complete a reassignment, and Kafka's controllers do not wait for any later sync.
+        // A replica that a reassignment is adding joins the ISR with its next Fetch once it has caught up.
+        // That can complete the reassignment and delete the old replicas, and Kafka's controllers do not wait
+        // for a sync first, so the records must be durable now.
         let may_join = state.is_adding_replica && state.partition.log_end() >= fetched.high_watermark;
         state.needs_sync |= may_join || self.syncs_at_once();
         if state.is_adding_replica && !may_join && self.location().reader.is_sync_due(NEWCOMER_SYNC_BYTES) {

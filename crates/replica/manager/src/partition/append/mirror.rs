@@ -1,6 +1,21 @@
-//! The changes that a mirror makes to the leader's log of a mirrored partition: appends of the source's
-//! batches, truncations, and the abort markers of a cutover, which is when the topic stops following its
-//! source and becomes writable (docs/adr/0079).
+//! The changes that a mirror makes to the leader's log of a mirrored partition (docs/adr/0079).
+//!
+//! A mirror copies a topic from another cluster, the source, and preserves its offsets and leader epochs.
+//! Clients cannot write to the local topic meanwhile. `ottla-mirror-manager` runs on the leader of each local
+//! partition and calls these methods, and the local followers replicate the result as usual.
+//!
+//! While the topic is mirrored, the mirror reads the state of the log ([`Replica::mirrored_log`]), compares
+//! it with the source's, and then appends batches or truncates a diverging end. It holds no lock in between,
+//! so it passes the [`LogEnd`] that it saw, and the change is refused if the log or its leader has changed.
+//!
+//! The cutover ends the mirroring and makes the topic writable. Before clients may write:
+//!
+//! 1. [`Replica::write_cutover_markers`] appends abort markers. They end the transactions that the source has
+//!    left open, and reset the producers whose ids this cluster may have issued too.
+//! 2. [`Replica::make_mirrored_log_durable`] lets the mirror wait until the log is replicated and synced.
+//!
+//! An election that loses records can also lose these markers, in which case the new leader writes them again
+//! ([`Replica::restore_cutover_markers`]).
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -75,7 +90,8 @@ impl Replica {
             if !state.partition.accepts_mirrored(seen.leader_epoch, seen.offset) {
                 return Err(MirrorWriteError::OutOfDate);
             }
-            // With 0 bytes, this fails only if the pool is over its limit and this replica over its share.
+            // The number of new producers in these batches is not known, so ask for 0 bytes. That fails only
+            // if the memory pool is already over its limit and this replica over its guaranteed share.
             if !state.producer_memory.has_room_for(0) {
                 return Err(MirrorWriteError::Memory);
             }
@@ -118,8 +134,8 @@ impl Replica {
             path = kept
                 .inspect_err(|error| self.handle_storage_error(error))
                 .map_err(|_| MirrorWriteError::Disk)?;
-            // A write from before the topic became a mirror topic may still be waiting for the sync of these
-            // records.
+            // A producer's write from before the topic became a mirror topic may still be waiting for a sync.
+            // It must fail, because its records may be among those that are truncated now.
             let location = self.location();
             location.dir.syncer.fail_waiting(&location.reader);
             effects.truncate_to = Some(offset);
@@ -137,15 +153,16 @@ impl Replica {
         if self.tiering().is_some() {
             return is_sealed || self.uploaded_end(&self.view()).is_none_or(|end| offset < end);
         }
-        // Even a record in the active segment may count, because other replicas roll at different offsets and
-        // a backup includes the active segment.
+        // A record in the active segment may have been compacted elsewhere, because other replicas roll their
+        // segments at different offsets, and the backup in object storage includes the active segment.
         let has_copies =
             self.remote().is_some() || self.peek(|state| !state.partition.followers().is_empty());
         self.settings.load().cleanup_compact && (is_sealed || has_copies)
     }
 
-    /// Writes all [`next_cutover_markers`](ottla_replica_core::Partition::next_cutover_markers). Passes the
-    /// first offset and the producer of each aborted transaction to `aborted`.
+    /// Appends the abort markers of a cutover. Producer ids below `old_ids` may have been issued by both
+    /// clusters, so those producers are reset as well. Passes the first offset and the producer of each
+    /// aborted transaction to `aborted`.
     ///
     /// # Errors
     /// [`MirrorWriteError`].
@@ -164,6 +181,8 @@ impl Replica {
                     .next_cutover_markers(old_ids, MAX_MARKERS)
                     .ok_or(MirrorWriteError::OutOfDate)?;
                 if producers.is_empty() {
+                    // All markers are written. Report the transactions that were open before and no longer
+                    // are.
                     let start_of = |id| partition.producers().get(id)?.transaction_start();
                     open.retain(|(_, producer)| start_of(*producer).is_none());
                     open.into_iter().for_each(|(first, producer)| aborted(first, producer));
@@ -196,8 +215,8 @@ impl Replica {
     }
 
     /// Returns two [`PendingAck`]s, which are ready when all in-sync replicas have the whole log and when
-    /// this leader has synced it. `None` if this broker does not lead in `epoch`, or if a follower has not
-    /// confirmed the high watermark yet.
+    /// this leader has synced it. `None` if this broker does not lead in `epoch`, or if the log is committed
+    /// but an in-sync follower has not yet fetched up to its end from this leader.
     #[must_use]
     pub fn make_mirrored_log_durable(&self, epoch: LeaderEpoch) -> Option<[PendingAck; 2]> {
         let is_confirmed = self.peek_unless(DiskState::Hung, |state| {

@@ -52,8 +52,8 @@ impl Replica {
     /// asks the transaction's coordinator, before it appends the batch.
     #[must_use]
     pub fn verify(self: &Arc<Self>, producer: ProducerId, epoch: ProducerEpoch) -> Option<Verification> {
-        // Skip the verification, so that the append fails with a retriable error. A coordinator on the same
-        // hung disk would fence the producer instead.
+        // Skip the verification, so that the append fails with a retriable storage error. If the
+        // transaction's coordinator is on the same hung disk, asking it would fence the producer instead.
         if self.is_offline() {
             return None;
         }
@@ -79,8 +79,8 @@ impl Replica {
         let appended = self.append(&batch, &AppendOptions::coordinator(origin, None), None, None);
         match appended {
             Ok(appended) => Ok(appended.pending_ack),
-            // A mirrored partition has rejected the transaction's batches, too. After an error, the
-            // coordinator would retry the marker forever.
+            // A mirrored partition is read-only, so it has rejected the transaction's batches too, and needs
+            // no marker. Report success, because after an error the coordinator would retry forever.
             Err(refusal) if refusal.code == AppendRefusal::Mirrored.code() => Ok(PendingAck::DONE),
             Err(refusal) => Err(refusal.code),
         }

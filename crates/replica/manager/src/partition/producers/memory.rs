@@ -1,4 +1,9 @@
-//! Admits and expires the producers of one replica, as the memory budget allows (ADR 0054).
+//! Limits the memory that the idempotent producers of one replica use (ADR 0054).
+//!
+//! A replica keeps state for every producer id that has written to it, so clients that keep creating
+//! producers could exhaust the broker's memory. Each replica therefore counts its producer state against a
+//! memory pool that the whole node shares. An append by a new producer is refused if the pool has no capacity
+//! for it, and idle producers expire early while the pool is under pressure.
 
 use ottla_config::StateCreator;
 use ottla_storage_core::PRODUCER_BYTES;
@@ -36,8 +41,8 @@ impl ReplicaState {
         if let Some(producers) = self.partition.producers_mut() {
             memory.shrink(producers, &mut self.producer_memory);
         }
-        // The old snapshot would keep using memory, and would bring the expired producers back at the next
-        // startup.
+        // Replace a large snapshot now. The old one would keep using memory, and would bring the expired
+        // producers back at the next startup.
         if size > CHEAP_SNAPSHOT && self.partition.producers().snapshot_size() < size {
             self.snapshot_producers();
         }

@@ -60,8 +60,9 @@ impl Replica {
         // previous leader did (KIP-207).
         let unknown_end = view.high_watermark < view.epoch_start
             && matches!(isolation, Isolation::Uncommitted | Isolation::Committed);
-        // Consumers compare this epoch with those of later batches. Mirrored batches keep the source's
-        // epochs, so none of them has this leader's.
+        // The epoch to report for an offset that has none in the log. Consumers compare it with the epochs of
+        // later batches. Batches that are mirrored from another cluster keep that cluster's epochs, which are
+        // lower than this leader's, so report -1 there.
         let own_epoch = if view.leads_mirror { -1 } else { view.leader_epoch };
         let position = |offset| {
             let epoch = LeaderEpochs::new(self.location().reader.epochs()).epoch_of(offset);
@@ -81,7 +82,7 @@ impl Replica {
             OffsetQuery::EarliestPendingUpload => {
                 self.uploaded_end(&view).filter(|first| *first < end).map(position)
             }
-            // Records beyond the end may still be lost.
+            // A match at or after `end` is not visible to this reader, and may still be truncated.
             OffsetQuery::MaxTimestamp | OffsetQuery::At(_) => {
                 match self.search(query, reserve_memory)?.filter(|hit| hit.offset < end) {
                     None if unknown_end => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),

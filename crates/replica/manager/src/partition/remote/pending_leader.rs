@@ -2,8 +2,19 @@
 //! with the bucket (docs/adr/0041).
 //!
 //! After an unclean election or a crash, the local log may end before the remote segments do. Leading at once
-//! would reuse their offsets and hide those records. This file has the operations with which tiered storage
-//! repairs such a log first.
+//! would reuse their offsets and hide those records. The replica therefore becomes a [`PendingLeader`] and is
+//! queued in [`NewPendingLeaders`], from which tiered storage takes it. Tiered storage compares the log with
+//! the bucket, calls one of the following methods if the log needs a repair, and then lets the replica lead.
+//!
+//! | Finding | Method |
+//! |---|---|
+//! | The log is behind the bucket | [`PendingLeader::continue_after`] |
+//! | The oldest local segments are lost, and the bucket has earlier records | [`PendingLeader::attach_remote_prefix`] |
+//! | The oldest local segments are lost, and the remote ones are deleted | [`PendingLeader::advance_start`] |
+//!
+//! A *remote prefix* ([`RemotePrefix`]) describes the part of a log that is only in the bucket: its offsets,
+//! its leader epochs, and the producer state at its end. If offsets are lost between that prefix and the
+//! local log, *placeholder batches* without data take their place.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -115,6 +126,7 @@ impl PendingLeader {
                 return None;
             }
             let log = state.log.as_mut()?;
+            // If offsets remain lost, store that first, because other replicas may still have their records.
             self.replica.on_disk(|| log.set_loss(state.partition.loss_after(prefix)))?;
             self.replica.on_disk(|| {
                 log.prepend(placeholder_batches).and_then(|()| log.attach_remote_prefix(prefix))
@@ -141,8 +153,8 @@ impl PendingLeader {
         result
     }
 
-    /// Writes abort markers in place of lost ones, because the coordinators have completed these transactions
-    /// and will not send markers again.
+    /// Aborts the transactions that are open at the end of the remote prefix. Their real markers were lost
+    /// with the records that had not been uploaded, and the coordinators will not send them again.
     fn abort_open_transactions(&self, state: &mut ReplicaState, effects: &mut Effects) -> Option<()> {
         let wall = self.replica.clock.wall();
         let markers =

@@ -1,5 +1,12 @@
-//! Restores the backup of a compacted partition into the log of its [`PendingLeader`], the replica that is
-//! elected but does not serve yet (docs/adr/0042).
+//! Writes the backup of a compacted partition into the log of its newly elected leader (docs/adr/0042).
+//!
+//! Leaders back up compacted partitions to object storage. If an elected replica has lost records,
+//! `ottla-tiered-backup` downloads the backup while the replica is still a [`PendingLeader`], which means
+//! that it serves no clients yet. It calls these methods in order:
+//!
+//! 1. [`PendingLeader::begin_restore`] clears the log.
+//! 2. [`PendingLeader::append_restored`] appends the downloaded batches, and is called repeatedly.
+//! 3. [`PendingLeader::finish_restore`] advances the high watermark to the log end.
 //!
 //! Each step blocks on the disk, and returns `None` if the replica is no longer pending, or if the disk fails
 //! or is full.

@@ -1,5 +1,16 @@
-//! What tiered storage needs from a leader: the segments to upload, and a way to advance the log start
-//! offset.
+//! The operations that tiered storage (KIP-405) performs on the log of a partition that this broker leads.
+//!
+//! `ottla-tiered-manager` takes a [`LeaderLog`], a copy of the log's current state, and decides from it what
+//! to do:
+//!
+//! - To upload a sealed segment, which is any but the active one, it calls [`Replica::prepare_upload`] and
+//!   then [`SegmentUpload::read`].
+//! - To upload the records of the active segment, it first seals it with [`Replica::roll_for_upload`].
+//! - Before it deletes expired remote segments, it advances the log start offset with
+//!   [`Replica::expire_remote`].
+//!
+//! No lock is held between these calls, so they take the leader epoch in which the decision was made, and do
+//! nothing if this broker no longer leads in it.
 
 use std::{
     collections::BTreeMap,
@@ -82,7 +93,8 @@ impl Replica {
     }
 
     /// Prepares the upload of the sealed segment at `base`. May block on the disk. `None` if this broker does
-    /// not lead in `epoch`, the segment is gone, or a repair must first restore a transaction marker.
+    /// not lead in `epoch`, the segment is gone, or it has records of an open transaction. Also `None` while
+    /// the list of aborted transactions may be incomplete because of a corrupt batch.
     #[must_use]
     pub fn prepare_upload(self: &Arc<Self>, epoch: LeaderEpoch, base: Offset) -> Option<SegmentUpload> {
         let sealed =

@@ -1,8 +1,24 @@
-//! The task of one fetcher, which performs the I/O for its [`FetcherCore`].
+//! The task of one replica fetcher, which replicates a set of partitions from one leader.
 //!
-//! In a loop, the task asks the core for the next [`Step`]: send a Fetch, look up the leader's offsets, sync
-//! logs, or wait. It applies the responses to the replicas and reports the results to the core. Calls that
-//! may block on a disk run under a [`TaskDiskUse`], so that a new task can take over if that disk stalls.
+//! The decisions are made by the [`FetcherCore`], which tracks the fetch offset and the backoff of each
+//! partition but does no I/O. In a loop, the task asks it for the next [`Step`], performs that step, and
+//! reports the results:
+//!
+//! | Step | Action |
+//! |---|---|
+//! | `Fetch` | Sends a Fetch, and appends the records or truncates the logs that diverge. |
+//! | `ListOffsets` | Asks for the leader's offsets, because fetch offsets were out of range. |
+//! | `Sync` | Waits for an fsync of the logs, with `ottla.acks.all.fsync=always`. |
+//! | `Wait` | Sleeps until a backoff ends, or the partitions or the connection change. |
+//!
+//! The leader takes a fetch offset as the acknowledgement of all earlier records, so any required sync must
+//! complete before the next Fetch reports that offset. The partitions of a large response are appended in
+//! parallel by jobs ([`appenders`]).
+//!
+//! A call that blocks on a stalled disk cannot be canceled, and would stop the partitions on other disks too.
+//! Such calls therefore run under a [`TaskDiskUse`], which records the log directory in use. The disk
+//! watchdog can then start a new task for the same [`FetcherDriver`], and the old one exits with [`Replaced`]
+//! when its call returns.
 
 mod appenders;
 mod out_of_range;
@@ -50,7 +66,7 @@ pub(super) struct FetcherDriver {
     throttles: Arc<Throttles>,
     memory: Arc<FetcherMemory>,
     appenders: Mutex<Appenders>,
-    /// `None` while the leader's address is unknown.
+    /// The connection to the leader. `None` while the leader's address is unknown.
     link: Mutex<Option<Arc<dyn LeaderConnection>>>,
     /// Notified after changes of the core or the link.
     changed: Notify,
@@ -94,7 +110,7 @@ impl FetcherDriver {
         self.changed.notify_one();
     }
 
-    /// Reports a change of the core.
+    /// Wakes the task, so that it asks the core for the next step again. Call it after changing the core.
     pub(super) fn wake(&self) {
         self.changed.notify_one();
     }
@@ -236,7 +252,8 @@ impl FetcherDriver {
         Ok(())
     }
 
-    /// Waits for a response. `None` if the request was interrupted to fetch another partition.
+    /// Waits for a response. Returns `None` and closes the connection if the fetcher has stopped, or if
+    /// another partition must be added to the request and should not wait for the long poll to end.
     async fn response<T>(
         &self,
         link: &dyn LeaderConnection,

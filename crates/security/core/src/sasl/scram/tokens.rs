@@ -1,4 +1,8 @@
-//! Caches the SCRAM credentials of delegation tokens.
+//! Caches the SCRAM credentials of delegation tokens (KIP-48).
+//!
+//! A client authenticates with a delegation token through SCRAM, using the token id as the user name and the
+//! token's HMAC as the password. Unlike a user's credential, that of a token is not stored in the metadata,
+//! so the SCRAM server derives it from the id and the cluster's secret when the token is first used.
 
 use std::{
     collections::BTreeMap,
@@ -35,8 +39,13 @@ impl TokenCredentials {
         Self { cache: Mutex::default(), block_in_place }
     }
 
-    /// Returns the credential of a token, with the salt and the iteration count of `template`. All calls must
-    /// pass the same secret.
+    /// Returns the credential of the token `id`, deriving it unless it is cached. `secret` is
+    /// `delegation.token.secret.key`, and must be the same in all calls because it is not part of the cache
+    /// key.
+    ///
+    /// The salt and the iteration count are copied from `template`, the fake credential that the server would
+    /// present if the token did not exist, so that its response does not reveal which tokens exist. A cached
+    /// credential is derived again if the template has changed.
     pub(super) fn get(
         &self,
         hash: Hash,

@@ -1,9 +1,17 @@
-//! Loads and verifies older data for lagging readers, within limits on memory and disk use (docs/adr/0050).
+//! Loads and verifies the part of a segment that a read is about to return, within limits on memory and disk
+//! use (docs/adr/0050). [`LogReader::load`] runs for every read that the in-memory cache of the newest
+//! batches cannot serve.
 //!
-//! Bytes that were not written or verified recently are a *backlog*, and may have to come from the disk. Each
-//! read of a backlog reserves its bytes with a [`Lease`] from the shared read-ahead budget, which may shorten
-//! the read. The read also reports how long it kept the disk busy, so that the caller can throttle it in
-//! favor of current traffic.
+//! A response is sent directly from the file, so its checksums are verified beforehand, in *blocks* (the
+//! batches between two index entries). Bytes that were written or verified recently need no further care. All
+//! others are a *backlog*, which lagging readers request and which may have to come from the disk. That
+//! causes two problems:
+//!
+//! - The verified pages wait in the page cache until the response is sent, and too many of them would evict
+//!   each other. Each read therefore reserves its bytes with a [`Lease`] from a budget that all logs share,
+//!   which may shorten the read. While that budget is scarce, the kernel's own read-ahead is avoided too.
+//! - The read competes for the disk with appends and syncs. It therefore reports how long it kept the disk
+//!   busy, so that the caller can throttle the reader.
 
 use std::{num::NonZeroU64, ops::Range, sync::Arc, time::Duration};
 

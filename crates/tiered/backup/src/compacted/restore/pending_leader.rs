@@ -1,8 +1,19 @@
-//! Restores a pending leader of a compacted partition from the backup if it has lost records (ADR 0042). A
-//! pending leader is elected, but does not serve clients until it has compared its log with remote storage.
+//! Restores a newly elected leader of a compacted partition from the backup in the bucket, if it has lost
+//! records (ADR 0042).
 //!
-//! Without this step, the leader's first new record would start a new series of backup objects, which would
-//! displace the more complete backup.
+//! A *pending leader* is elected, but does not serve clients until it has compared its log with remote
+//! storage. The backup consists of objects called *chunks*, which form *series* that each begin with a copy
+//! of the whole log. If a leader with a shorter log simply started to serve, it would begin a new series,
+//! which would in time displace the more complete one.
+//!
+//! Tiered storage first calls `has_newer_backup`, which needs only a listing. If that returns true, it calls
+//! `restore_records`, which verifies the chunks and takes the first case that applies:
+//!
+//! 1. The log or the backup already has the leader's epoch or a later one. The leader must get a higher epoch
+//!    first, because its new records could be mistaken for old ones.
+//! 2. The log is not behind the backup, and is kept. If it has lost records in the middle that the backup may
+//!    still have, the series is protected from deletion for the operator.
+//! 3. The log is behind, and is replaced with the contents of the backup.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -103,8 +114,9 @@ impl CompactedBackups for LeaderRestorer {
     }
 }
 
-/// Protects the series of `last` from deletion with a marker object. Once the replica is the leader, its
-/// missing records cannot be distinguished from records that compaction has removed.
+/// Writes a marker object that protects the series of the chunk `last` from deletion. This must happen now,
+/// because once the replica leads, the records that it has lost look like records that compaction has
+/// removed.
 async fn protect_series(
     bucket: &Bucket,
     pending_leader: &PendingLeader,
@@ -120,6 +132,8 @@ async fn protect_series(
     Ok(())
 }
 
+/// True if the replica has lost records and has not fetched them again, so that its log may lack records even
+/// if it ends at or after the end of the backup.
 fn may_have_gap(pending_leader: &PendingLeader, log: &PendingLeaderLog) -> bool {
     log.is_incomplete && pending_leader.replica.view().has_loss
 }
@@ -128,8 +142,8 @@ fn last_epoch(log: &PendingLeaderLog) -> LeaderEpoch {
     log.lineage.epochs.latest().map_or(-1, |(epoch, _)| epoch)
 }
 
-/// Replaces the whole log instead of appending to it, because its old records may have keys whose tombstones
-/// are no longer in the backup.
+/// Writes the chunks in `chain` to the pending leader's log. This replaces the whole log instead of appending
+/// to it, because its old records may have keys whose tombstones are no longer in the backup.
 async fn write(
     bucket: &Bucket,
     pending_leader: &PendingLeader,

@@ -1,4 +1,13 @@
-//! Downloads and verifies the chunks of a partition, and falls back to an older series if they are corrupt.
+//! Downloads and verifies the backup of one compacted partition, to find out how much of it can be restored.
+//!
+//! The backup consists of objects called *chunks*. A *series* of chunks begins with a copy of the whole log
+//! and continues with the later batches, and its *chain* is the run of consecutive chunks from its start. A
+//! restored log may only end at a chunk that reached the last stable offset when it was written. Anywhere
+//! else a key could be missing, because compaction may have removed its old value while the new one is in a
+//! later chunk.
+//!
+//! [`VerifiedBackup::read`] therefore follows the newest chain up to its first corrupt chunk, and keeps the
+//! part that ends at such a point. If nothing remains, it tries the next older series.
 
 use futures::{StreamExt as _, stream};
 use ottla_bucket::Bucket;
@@ -41,7 +50,8 @@ pub(in crate::compacted) async fn download(
 }
 
 impl VerifiedBackup {
-    /// Returns the intact prefix of the newest series that has one.
+    /// Returns the intact prefix of the newest series that has one. `history` identifies the cluster and
+    /// those that it was restored from; series that other clusters have written are ignored.
     pub(super) async fn read(
         bucket: &Bucket,
         history: &History,
@@ -103,7 +113,8 @@ impl VerifiedBackup {
         Ok(())
     }
 
-    /// Reports the offsets that were backed up but will not be restored.
+    /// Reports the offsets that were backed up but will not be restored. Corrupt chunks only count as
+    /// corruption if they cost records, and are otherwise listed as skipped objects.
     fn compare_with(&mut self, all: &[Series]) {
         let end = self.range().end;
         let name = &self.name;

@@ -1,4 +1,8 @@
-//! Writes the backup of a partition into a new log.
+//! Writes the backup of a compacted partition into a new log, when a cluster is restored.
+//!
+//! The backup consists of objects called *chunks*. A *chain* is a run of consecutive chunks that begins with
+//! a copy of the whole log. The chains have been verified by now, but their records were not kept in memory,
+//! so they are downloaded again.
 
 use futures::{StreamExt as _, stream};
 use ottla_bucket::Bucket;
@@ -10,7 +14,8 @@ use ottla_types::{Offset, TopicPartitionId};
 use super::{CompactedLogs, PARALLEL, VerifiedBackup, download};
 
 impl CompactedLogs {
-    /// True if the partition continues at an offset above 0.
+    /// True if the partition's backup ends at an offset above 0, so that the restore must create a log for
+    /// it.
     pub(crate) fn needs_log(&self, id: TopicPartitionId) -> bool {
         self.partitions.get(&id).is_some_and(|log| log.range().end > 0)
     }
@@ -41,9 +46,10 @@ impl CompactedLogs {
 }
 
 impl VerifiedBackup {
-    /// Returns the newest chain that had a complete copy of the log at or before `end`. In a later chain,
-    /// compaction may have removed the values that the keys had at that offset. If there is no such chain,
-    /// returns the oldest one, which lacks the fewest values.
+    /// Returns the chain from which to restore a log that is cut off at `end`, which is the newest one that
+    /// had finished its copy of the log at or before that offset. In a later chain, compaction may have
+    /// removed the values that the keys had at `end`. If there is no such chain, returns the oldest one,
+    /// which lacks the fewest values.
     fn chain_at(&self, end: Offset) -> &[StoredChunk] {
         let is_complete_copy =
             |stored: &StoredChunk| stored.chunk.is_restore_point && stored.chunk.end <= end;

@@ -1,4 +1,18 @@
-//! Derives the partition counts of a topology's internal topics, with the same results as Kafka 4.4.
+//! Derives the partition counts of a Streams topology's internal topics from those of its source topics.
+//!
+//! An application usually leaves the counts of its repartition and changelog topics open (0), but the
+//! coordinator needs them to create these topics and to determine the number of tasks. A repartition topic
+//! whose count the application has chosen is called *fixed*. [`PartitionCounts::derive`] has three steps:
+//!
+//! 1. Each other repartition topic gets the largest count among the inputs of the subtopology that writes to
+//!    it. The counts thus propagate from the source topics through the topology.
+//! 2. The topics of a copartition group need equal counts, so its repartition topics take the count of its
+//!    source topics. If it has no source topics, they take the count of the fixed topics, or else the largest
+//!    count in the group.
+//! 3. Each changelog topic gets one partition per task of its subtopology.
+//!
+//! The results must equal those of Kafka 4.4, even where they depend on its iteration order, because Kafka
+//! may already have created the topics, and a topic with another count makes the topology unusable.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

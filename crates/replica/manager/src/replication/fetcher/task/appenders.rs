@@ -1,5 +1,17 @@
-//! Jobs that validate and append the partitions of a large response in parallel, so that a follower's
+//! Jobs that validate and append the partitions of a large Fetch response in parallel, so that a follower's
 //! throughput is not limited to what the fetcher's own task can append (docs/adr/0055).
+//!
+//! The fetcher's task queues the partitions ([`FetcherDriver::hand_over`]) and starts up to [`max_jobs`]
+//! jobs, each of which appends queued partitions until none is left. The jobs report their results to the
+//! fetcher's core, the state machine that plans the next request.
+//!
+//! That request normally waits until the appends are done, because its fetch offsets acknowledge the records.
+//! If enough other partitions are catching up to fill another response, however, it is sent without the
+//! lagging partitions that are still being appended. The partitions that it does wait for are called
+//! *awaited*, and go to the front of the queue.
+//!
+//! Each job records the log directory that it is using in a [`TaskDiskUse`], so that it can be abandoned and
+//! replaced if that disk stalls.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -30,7 +42,8 @@ impl Append {
         self.replica.view().log_start > self.sent.log_start
     }
 
-    /// True if there are records, and no new log start offset must be synced after appending them.
+    /// True if there are records, and no new log start offset must be synced after appending them. Only such
+    /// partitions may be queued, because the jobs do not sync log start offsets.
     pub(super) fn has_only_records(&self) -> bool {
         !self.fetched.records.is_empty()
             && self.fetched.log_start <= self.sent.log_start

@@ -1,7 +1,16 @@
 //! Handles followers whose fetch offset is outside the leader's local log.
 //!
-//! The fetcher asks the leader for its offsets with ListOffsets, and then truncates or clears the follower's
-//! log. If the next records are only in remote storage, the follower skips them and continues after them.
+//! The leader has answered a Fetch with `OFFSET_OUT_OF_RANGE` or `OFFSET_MOVED_TO_TIERED_STORAGE`. The
+//! fetcher's task then takes these steps for all affected partitions together, and reports the results to its
+//! core, the state machine that plans its requests:
+//!
+//! 1. Ask the leader for its log start and end offsets with ListOffsets. If the partition may be tiered, also
+//!    ask where the leader's local log starts, and for the leader epoch of the record before that offset.
+//! 2. Truncate or clear the follower's log, so that it ends within the leader's range.
+//! 3. If the next records are only in remote storage, skip them: load the leader epochs and the producer
+//!    state at their end from remote storage (a [`RemotePrefix`]), and start an empty local log there.
+//!
+//! If the leader or remote storage cannot answer yet, the partition is paused, and the steps are repeated.
 
 use std::{sync::Arc, task::Poll};
 
@@ -148,8 +157,8 @@ async fn request_ranges(
     };
     let ends = list_offsets(&|_| Some(message::LATEST)).await?;
     let locals = list_offsets(&|one| one.may_be_remote.then_some(message::EARLIEST_LOCAL)).await?;
-    // The local start is requested first, so that retention between the two responses cannot make it look as
-    // if there were remote records.
+    // The local start was requested before the log start. In the opposite order, retention between the two
+    // responses could put the local start above the log start, as if there were remote records.
     let starts = list_offsets(&|_| Some(message::EARLIEST)).await?;
     let pending_upload =
         list_offsets(&|one| one.skips_uploaded.then_some(message::EARLIEST_PENDING_UPLOAD)).await?;
@@ -178,7 +187,8 @@ async fn request_ranges(
     Ok(ranges)
 }
 
-/// Asks the leader for the epoch of the record before `offset`. `epoch` is the one at `offset`.
+/// Asks the leader for the epoch of the record before `offset`, where `epoch` is the one at `offset`. That
+/// record has an earlier epoch only if the earlier epoch ends at `offset`.
 async fn epoch_before(
     link: &dyn LeaderConnection,
     node: NodeId,
