@@ -138,9 +138,12 @@ impl ContinuousBalancer {
             self.pause_ms.get_or_insert(policy.interval_ms);
         } else if let Some(pause_ms) = self.pause_ms.take() {
             ended = progress.end;
+            // The running plan has just ended, so the delay before the next one begins.
             let intervals = if ended == Some(PlanEnd::Cancelled) { INTERVALS_AFTER_CANCEL } else { 1 };
             self.pause_until(now.plus(pause_ms.max(policy.interval_ms.saturating_mul(intervals))));
         } else if policy.enabled && begun.is_none() && self.next_plan.is_none_or(|at| at <= now) {
+            // No plan is running and the delay has passed. The partitions that were copied within the last
+            // `PINNED_MS` are pinned, so that the next plan does not move them again for bytes or traffic.
             self.last_moved.retain(|_, at| now < at.plus(PINNED_MS));
             goals.pinned = self.last_moved.keys().copied().collect();
             begun = self.plan(cluster, &goals, progress.pause.is_some(), now);
@@ -151,6 +154,7 @@ impl ContinuousBalancer {
         }
         progress.moves_left += self.postponed.0;
         progress.bytes_left = progress.bytes_left.saturating_add(self.postponed.1);
+        // Urgent moves, such as those for lost replicas, start even while the mover pauses.
         let can_progress = progress.pause.is_none() || self.mover.has_urgent_waiting(cluster, &goals);
         let is_busy = begun.is_some() || (progress.end.is_none() && can_progress);
         let problems = self.problems.clone();
@@ -183,7 +187,8 @@ impl ContinuousBalancer {
         }
         let plan = self.mover.replace_lost(cluster, goals)?;
         self.next_urgent_plan = Some(now.plus(policy.interval_ms));
-        // Problems of other kinds are kept, because only a full plan can tell whether they still exist.
+        // Old problems of other kinds are kept if this plan has no moves, because only a full plan can tell
+        // whether they still exist. If it has moves, all old problems are dropped.
         self.problems.retain(|old| {
             plan.moves.is_empty() && plan.problems.iter().all(|new| discriminant(new) != discriminant(old))
         });

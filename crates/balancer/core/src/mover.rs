@@ -329,6 +329,8 @@ impl Mover {
             }
             // A change of the replication factor may replace a reassignment that cannot complete.
             let supersedes = planned.reason == Reason::Factor && cluster.is_blocked(partition);
+            // A move keeps waiting while another move of its partition runs. It also waits for a slot, unless
+            // its replicas have already changed to the target.
             let is_taken = self.running.contains_key(&planned.name()) && !supersedes;
             if is_taken || (is_unchanged && !slots.try_admit(&planned)) {
                 self.waiting.push_back(planned);
@@ -337,6 +339,7 @@ impl Mover {
             slots.occupy(&planned);
             self.running.insert(planned.name(), RunningMove::start(planned, partition, now, actions));
         }
+        // An urgent move is still waiting, although no running move will free a slot for it.
         let urgent_starves = !slots.will_free_urgent() && self.has_urgent_waiting(cluster, goals);
         if (self.running.is_empty() && !is_paused) || urgent_starves {
             // No slot will become free, which means that the waiting moves no longer fit the cluster.

@@ -118,6 +118,7 @@ async fn run(context: BalancerContext) {
                 has_work.then_some(RETRY)
             }
         };
+        // `None` means that the balancer is disabled and has nothing left to clean up.
         let Some(pause) = pause else { return };
         tokio::select! {
             _ = timeout(pause, configs.wait_for(|new| new.balance != config)) => {}

@@ -293,6 +293,8 @@ impl<'a, O: Operator> PlanRun<'a, O> {
         {
             return impossible(format!("topic {} was deleted meanwhile", factor.topic));
         }
+        // The new plan cannot begin during a pause unless it has an urgent move. Its goals are checked anyway
+        // if a leaving broker is down, as explained above.
         let waits = progress.pause.is_some() && !is_urgent(cluster, &next, &self.goals);
         if !(waits && pauses) {
             check_goals(cluster, &next, &self.goals)?;
@@ -303,7 +305,9 @@ impl<'a, O: Operator> PlanRun<'a, O> {
         if next.moves.is_empty() && is_reached(cluster, &self.goals) {
             return Ok(Some(RunOutcome::Done(progress.finished)));
         }
+        // Only a plan that was carried out completely uses up a follow-up.
         self.follow_ups = self.follow_ups.saturating_sub(usize::from(progress.end == Some(PlanEnd::Done)));
+        // Counts the consecutive plans during which no move has finished.
         self.idle = (progress.finished, if self.idle.0 == progress.finished { self.idle.1 + 1 } else { 0 });
         if self.idle.1 > MAX_IDLE_PLANS {
             return impossible("no planned move can begin. Check ottla cluster status");

@@ -69,6 +69,8 @@ impl BalancerSnapshot {
             brokers.insert(broker.id, broker);
         }
         for partition in cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            // A partition's size is that of its leader's log, or of its largest replica if the leader has not
+            // reported one.
             let sizes = || partition.replicas.iter().map(|replica| replica.bytes);
             let led = partition.replica(partition.leader).filter(|leader| leader.dir.is_some());
             partition.bytes = led.map(|leader| leader.bytes).or_else(|| sizes().max()).unwrap_or(0);

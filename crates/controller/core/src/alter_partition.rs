@@ -172,6 +172,8 @@ impl DecisionBuilder<'_, '_> {
             member.broker_epoch != -1 && registered != Some(member.broker_epoch)
         });
         let absent = |node: &NodeId| !self.image().broker(*node).is_some_and(|broker| broker.is_active());
+        // A replica cannot join the ISR if its log directory is offline, or if it or the leader is marked
+        // ineligible. Current members are exempt.
         let is_offline = |node: &NodeId| {
             let is_ineligible =
                 [*node, from].iter().any(|it| partition.directory_of(*it) == Some(INELIGIBLE));

@@ -75,6 +75,7 @@ struct ChangesByEvent(BTreeMap<Event, Vec<FirstFew>>);
 impl ChangesByEvent {
     fn add(&mut self, event: Event, name: impl fmt::Display) {
         let lists = self.0.entry(event).or_default();
+        // A full list only counts further names, so an event that must name every object starts a new list.
         if let Some(list) = lists.last_mut().filter(|list| !(list.is_full() && event.lists_every_object())) {
             return list.push(name);
         }

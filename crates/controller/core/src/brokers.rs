@@ -98,6 +98,7 @@ impl DecisionBuilder<'_, '_> {
             return;
         }
         if self.remove_from_partitions(id, MAX_CHANGES_PER_DECISION) {
+            // Some partitions remain, so the timer fires again at once to continue in another decision.
             self.soft.timers.set(Timer::SessionTimeout(id), self.ctx.now);
         } else {
             self.set_fenced(&broker, true);
@@ -127,6 +128,7 @@ impl DecisionBuilder<'_, '_> {
                 ..AffectedPartitions::matching(&has_others)
             });
         } else {
+            // Cancelling the timer ends the session, because `fence_stale` spares a broker that has one.
             self.soft.timers.cancel(&Timer::SessionTimeout(id));
             self.fence_stale(id);
         }

@@ -230,6 +230,7 @@ fn replace(
         changes.push(ConfigChange { name: config.name.clone(), value: Some(value), needs_record: written });
     }
     let names: HashSet<&str> = names.collect();
+    // Configs that the request omits are deleted, except for Ottla's internal `ottla.state.*` keys.
     let gone = current.keys().filter(|name| !names.contains(&***name) && !state::is_key(name));
     changes.extend(gone.map(|name| ConfigChange { name: wire(name), value: None, needs_record: true }));
     let records = set(state, scope, &resource, &changes, validation)?;

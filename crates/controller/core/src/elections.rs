@@ -70,6 +70,7 @@ impl DecisionBuilder<'_, '_> {
     /// Elects leaders in all partitions. The response omits partitions that need no election, as in Kafka.
     fn elect_everywhere(&mut self, election: Election) -> Vec<ReplicaElectionResult> {
         let mut results = Vec::new();
+        // The filter accepts every partition, so this visits all topics in the order of their names.
         for topic in topics_with(&self.state.image, &|_| true) {
             let mut partitions = Vec::new();
             for (index, _) in topic.iter() {

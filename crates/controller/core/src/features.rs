@@ -73,6 +73,8 @@ impl DecisionBuilder<'_, '_> {
         }
         let elr = |name: &str, level: i16| *name == *feature::ELIGIBLE_LEADER_REPLICAS_VERSION && level > 0;
         if request.feature_updates.iter().any(|update| elr(&update.feature, update.max_version_level)) {
+            // The records for `min.insync.replicas` go before the one that enables eligible leader
+            // replicas.
             let mut pinned = self.pin_min_isr();
             pinned.append(&mut records);
             records = pinned;

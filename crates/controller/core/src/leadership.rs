@@ -201,8 +201,11 @@ impl<'a> PartitionChangeBuilder<'a> {
         if isr.is_empty() || replicas.is_empty() || lags {
             return None;
         }
+        // The replica that would lead after the completion. Only the remaining ISR counts, not the ELR.
         let successor = self.clean_leader(&isr, &[]);
         if !self.removing.is_empty() && !self.is_synced && successor.is_some_and(self.reports_syncs) {
+            // The removal must wait for the successor's fsync. It takes over the leadership now, unless a
+            // cancelled reassignment is waiting for a repair.
             let keeps_leader = successor == Some(self.old.leader);
             return if keeps_leader || !self.awaits_repair(&replicas) { successor } else { None };
         }
@@ -253,6 +256,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     ) -> bool {
         let old = self.old;
         if let Some(leader) = successor.or_else(|| self.clean_leader(&self.isr, elr)) {
+            // A leader from the ELR becomes the only member of the ISR.
             if elr.contains(&leader) {
                 self.isr = vec![leader];
                 elr.retain(|node| *node != leader);
@@ -279,6 +283,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         };
         let preferred =
             (self.election == Election::Preferred).then(|| self.replicas.first().copied()).flatten();
+        // The order of choice is the preferred replica if it was requested and all active replicas can reach
+        // it, then the current leader, and then the replica that the fewest others fail to reach.
         let preferred = preferred.filter(|node| (self.unreachable_count)(*node) == 0);
         let first =
             preferred.into_iter().chain([self.old.leader]).find(|node| *node != NO_LEADER && valid(node));

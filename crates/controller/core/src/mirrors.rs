@@ -221,6 +221,7 @@ impl DecisionBuilder<'_, '_> {
                 .with_permission_type(acl.permission)
         });
         let response = self.create_acls(&CreateAclsRequest::default().with_creations(creations.collect()));
+        // `create_acls` has assigned random ids, whose first half is now replaced by the tag.
         for entry in &mut self.records {
             if let MetadataEntry::Record(MetadataRecord::AccessControlEntry(acl), _) = entry {
                 acl.id = Uuid::from_u64_pair(tag, acl.id.as_u64_pair().1);

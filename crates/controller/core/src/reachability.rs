@@ -187,6 +187,8 @@ impl DecisionBuilder<'_, '_> {
         let Some(deposed) = requested_isr.iter().copied().find(is_deposed) else { return Ok(requested_isr) };
         // The leader must not be left with the only copy.
         let enough = self.election_config(topic).min_isr.min(partition.replicas.len()).max(2);
+        // A deposed broker that is already in the ISR is dropped from it, and one that wants to join is
+        // refused.
         match partition.is_in_sync(deposed) {
             true if requested_isr.len() > enough => {
                 Ok(requested_isr.into_iter().filter(|node| *node != deposed).collect())
@@ -203,6 +205,8 @@ impl DecisionBuilder<'_, '_> {
         let is_led = |partition: &Partition| partition.leader == leader;
         for topic in topics_with(&state.image, &is_led) {
             let min_isr = self.election_config(topic).min_isr;
+            // A handover could lose records written with `acks=1`, so the leader must have reported that its
+            // in-sync followers lack none of this topic.
             let may_hand_over =
                 report.unreplicated.as_ref().is_some_and(|topics| !topics.contains(&topic.id));
             for (index, partition) in topic.iter().filter(|(_, partition)| is_led(partition)) {
@@ -214,7 +218,8 @@ impl DecisionBuilder<'_, '_> {
                 let live: Vec<NodeId> = partition.replicas.iter().copied().filter(is_live).collect();
                 let min_isr = min_isr.min(partition.replicas.len());
                 match self.soft.reachability.remedy(leader, &partition.isr, &live, min_isr) {
-                    // The old leader also leaves the ISR, because it may be unable to reach the new one.
+                    // Only `to` may lead. The old leader also leaves the ISR, because it may be unable to
+                    // reach the new one.
                     Some(Remedy::HandOver(to)) if may_hand_over => {
                         self.change_where(
                             topic,

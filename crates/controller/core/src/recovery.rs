@@ -144,6 +144,7 @@ impl DecisionBuilder<'_, '_> {
             let config = self.election_config(topic);
             for (index, partition) in topic.iter().filter(|(_, partition)| leaderless(partition)) {
                 let id = TopicPartitionId { topic: topic.id, partition: index };
+                // The wait for absent replicas starts again if the leader epoch has changed.
                 let since = before.get(&id).filter(|(epoch, _)| *epoch == partition.leader_epoch);
                 let since = since.map_or(now, |(_, since)| *since);
                 let candidates = self.candidates(id, partition, config);
@@ -158,6 +159,8 @@ impl DecisionBuilder<'_, '_> {
                     true => candidates.unclean_winner(),
                     false => candidates.automatic_winner(has_timed_out),
                 };
+                // Once this decision is full, the timer fires at once to elect the remaining leaders in
+                // another.
                 if self.records.len() >= MAX_ELECTIONS_PER_DECISION {
                     self.soft.timers.set(Timer::Recover, now);
                 } else {

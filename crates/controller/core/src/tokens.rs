@@ -166,6 +166,8 @@ impl DecisionBuilder<'_, '_> {
     fn find_token(&mut self, hmac: &[u8]) -> Result<DelegationTokenRecord, ErrorCode> {
         let secret = self.state.token_secret()?;
         let tokens = &self.state.image.security.tokens;
+        // The metadata contains no HMACs, so the first lookup computes them for all tokens and builds an
+        // index.
         let index = self.soft.tokens.get_or_insert_with(|| {
             let key = |id: &String| (token::index_key(&token::hmac(&secret, id)), id.clone());
             tokens.keys().map(key).collect()

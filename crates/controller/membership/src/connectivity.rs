@@ -180,6 +180,7 @@ impl Driver {
         }
         let node = self.context.replicas.node();
         let self_fence_reason = connectivity.state.lock().self_fence_reason();
+        // `set_self_fenced` returns the previous state, so only a change is acted on.
         match (self_fence_reason, connectivity.set_self_fenced(self_fence_reason.is_some())) {
             (Some(why), false) => {
                 warn!(

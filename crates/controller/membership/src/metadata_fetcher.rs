@@ -245,6 +245,8 @@ impl Runner {
     /// Performs an action, and returns true if the next request may be sent immediately. An error stops the
     /// fetcher, and means that this node's disk has failed or that the controllers belong to another cluster.
     fn perform(&mut self, action: Action) -> Result<bool> {
+        // `?` propagates a failure of this node's disk, which is fatal. An error in `accepted` only causes a
+        // warning and a retry with another controller.
         let accepted = match action {
             Action::Append { records, high_watermark } => {
                 let accepted = self.store.append(records)?;

@@ -158,6 +158,7 @@ impl NetworkWatch {
         let due = clock.ticks().plus(pause_ms);
         loop {
             sleep(TICK).await;
+            // Let the corrector record whether the system clock is behind.
             clock.observe();
             if clock.ticks() >= due || !conditions.matches(&self.round_conditions(controller)) {
                 return;
@@ -182,6 +183,7 @@ impl NetworkWatch {
             }
             round.silent -= 1;
             round.connectivity = Connectivity::Connected;
+            // Set the clock as soon as a majority agrees, without waiting for slow witnesses.
             if round.majority(clock.machine()).is_some() {
                 clock.decide(&round);
                 if is_urgent {

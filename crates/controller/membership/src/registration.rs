@@ -104,6 +104,8 @@ pub fn register(
                 bail!(why);
             }
             warn_once!(warnings, "[BrokerLifecycleManager id={node_id}] {why}. Retrying");
+            // Restart the timeout while no controller is active, because the election may need this node's
+            // vote.
             if config.is_controller
                 && matches!(code, ErrorCode::NOT_CONTROLLER | ErrorCode::REQUEST_TIMED_OUT)
             {

@@ -60,6 +60,8 @@ impl Filter {
     fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split(';').map(str::trim);
         let mut next = || parts.next().filter(|part| !["", "*"].contains(part));
+        // Both closures return `None` for a malformed field, and `Some(None)` for a field that matches
+        // everything.
         let number = |part: Option<&str>, codes: &[(&str, i8)]| match part {
             Some(part) => codes.iter().find(|(name, _)| name.eq_ignore_ascii_case(part)).map(|it| Some(it.1)),
             None => Some(None),

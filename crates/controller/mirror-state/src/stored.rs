@@ -170,6 +170,7 @@ impl MirroredTopic {
     pub fn find(image: &Image, mirror: &str, name: &str) -> Option<Self> {
         let configs = image.topic_config(name);
         let stored = TopicMirror::of(configs).filter(|it| it.name == mirror)?;
+        // Read the chunks in order, up to the first missing one.
         let drained = (0..).map_while(|chunk| DRAINED.at(chunk).get(configs).transpose());
         Some(Self {
             topic: image.topic(name)?.clone(),

@@ -371,6 +371,7 @@ impl<M: StateMachine> Core<M> {
                 break;
             }
         }
+        // Raft has no pending writes at this point, so a rejoin that has reached its goal can complete.
         self.update_rejoining()?;
         let messages = std::mem::take(&mut self.own_messages);
         self.transmit(messages, out);

@@ -160,6 +160,7 @@ impl<M: StateMachine> Effects<M> {
         match output {
             Output::Send(messages) => self.transport.send(messages),
             Output::Committed(state) => (self.publish)(state),
+            // Internal decisions are added to the metrics' list of decisions only if they are warnings.
             Output::Audited(line) if line.is_internal && !line.is_warning => {}
             Output::Audited(AuditLine { is_warning, message, change, principal, through, .. }) => {
                 let time = self.clock.wall().0;
@@ -233,6 +234,7 @@ impl<M: StateMachine> Driver<M> {
     /// `resignation_deadline` has passed.
     fn serve(&mut self) -> Result<(), RaftError> {
         self.process()?;
+        // `first` is `None` if a deadline ended the wait. The round then only runs the timers.
         while let Some(first) = self.wait() {
             let mut next = first;
             let mut budget = MAX_EVENTS_PER_ROUND;

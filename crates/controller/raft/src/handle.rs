@@ -205,6 +205,8 @@ impl<M: StateMachine> Handle<M> {
             _ => self.shared.connections.lock().record_message(connection, sender.id, sender.clone()),
         };
         let own = raft_id(sender.id, sender.directory_id);
+        // Accept the raft id that includes the sender's directory, and the plain one only if the sender has
+        // claimed it.
         let valid_raft_ids = [if is_plain { plain } else { own }, own];
         let mut messages =
             messages.into_iter().filter(|message| valid_raft_ids.contains(&message.from)).peekable();
@@ -341,6 +343,8 @@ impl<M: StateMachine> Handle<M> {
         for ((id, directory_id), observer) in &*observers {
             let is_this_observer =
                 |replica: &ReplicaView| (replica.id, replica.directory_id) == (*id, *directory_id);
+            // Measure the age from the latest fetch of any observer, because this function is not given the
+            // time.
             let stale = newest.since(observer.fetched) > OBSERVER_EXPIRY_MS;
             if stale
                 || view.voters.iter().any(is_this_observer)

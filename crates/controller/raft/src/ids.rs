@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 /// Returns the raft id of a member. The nil directory yields the plain id of a static voter.
 pub fn raft_id(node: NodeId, directory: Uuid) -> u64 {
+    // The upper 32 bits are the directory id, folded with XOR. They are 0 only for the nil directory.
     let (high, low) = directory.as_u64_pair();
     let mixed = high ^ low;
     let folded = (mixed >> 32) ^ (mixed & u64::from(u32::MAX));

@@ -391,7 +391,7 @@ pub fn truncation_offset(
     epoch: LeaderEpoch,
     end: Offset,
 ) -> Offset {
-    // The latest local epoch up to `epoch`, and its end in the local log.
+    // Find the latest local epoch that is not newer than `epoch`, and its end in the local log.
     let at = epochs.partition_point(|(ours, _)| *ours <= epoch);
     let ours_ends = epochs.get(at).map_or(log_end, |(_, start)| *start);
     match at.checked_sub(1).map(|at| epochs[at].0) {

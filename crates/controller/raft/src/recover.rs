@@ -61,6 +61,8 @@ pub(crate) fn recover<M: StateMachine>(
 ) -> Result<Recovered<M::State>, RaftError> {
     let Disk { keys, mut log, mut files, .. } = disk;
     let old_store = RaftStore::open(keys)?;
+    // The offset at which the metadata log would end after all of raft's entries. It is `None` if raft's
+    // state is missing, if raft's log has a gap, or if the metadata log is longer.
     let raft_end = old_store.as_ref().ok().map(end_of).transpose()?.flatten();
     let raft_end = raft_end.filter(|end| !is_longer(&*log, *end));
     // From here on, `raft` is `Some` only while raft's stored state is still considered usable.
@@ -71,6 +73,7 @@ pub(crate) fn recover<M: StateMachine>(
     let raft_start = raft.map(|raft| raft.compaction_point().offset);
     let mut corruption = replayed.read_log(codec, &mut *log, &*files, &selection, raft_start)?;
     let raft = raft.filter(|raft| !is_outdated(raft, &replayed));
+    // Becomes the last applied index and the compaction points, if the two logs match.
     let mut progress = None;
     if let Some(raft) = raft
         && corruption.is_none()

@@ -201,6 +201,7 @@ impl RaftStore {
         self.lost_term = is_rejoining.then_some(0);
         let change = match self.lost_term {
             Some(term) => put(REJOINING, term.to_be_bytes().to_vec()),
+            // This range contains only the key itself.
             None => KeyChange::DeleteRange(REJOINING.to_vec(), [REJOINING, &[0]].concat()),
         };
         self.keys.write(vec![change], true)

@@ -79,6 +79,7 @@ impl StrandedObservers {
             requests.to_followers.retain(|_, at| is_recent(*at));
             !requests.to_followers.is_empty() || requests.to_leader.is_some_and(is_recent)
         });
+        // An observer is stranded once it has contacted only followers for a whole fetch timeout.
         let stranded = self.observers.iter().filter(|(_, requests)| {
             requests.searches_since.is_some_and(|since| now.since(since) >= timeout_ms)
         });

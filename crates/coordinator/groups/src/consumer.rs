@@ -69,6 +69,8 @@ impl Subscriptions {
     /// Returns the assignor that most members prefer, or the broker's first one.
     pub(crate) fn assignor(&self, config: &GroupsConfig) -> Assignor {
         let votes = |assignor: &Assignor| self.assignors.get(assignor.name()).copied().unwrap_or(0);
+        // `max_by_key` returns the last maximum, so the reversal lets the first configured assignor win a
+        // tie.
         config.consumer.assignors.iter().copied().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
     }
 }
@@ -163,6 +165,7 @@ impl GroupTypeRules for Consumer {
 
     fn recount(state: &mut Subscriptions, former: Option<&Subscription>, new: Option<&Subscription>) {
         let has_same_topics = former.map(|it| &it.topics) == new.map(|it| &it.topics);
+        // Subtract the former subscription from the counts, and then add the new one.
         for (subscription, is_added) in [(former, false), (new, true)] {
             let Some(Subscription { topics, regex, assignor, .. }) = subscription else { continue };
             if !has_same_topics {

@@ -105,6 +105,7 @@ impl Groups {
         id: &Arc<str>,
         action: impl FnOnce(&mut Group, &mut DecisionContext<'_, '_>) -> Result<R, ApiError>,
     ) -> (GroupDecision, Result<R, ApiError>) {
+        // `run_action` needs an `FnMut`, so the `FnOnce` and its result are passed through options.
         let mut action = Some(action);
         let mut result = None;
         let decision = self.run_action(ctx, id, &mut |group, context| {
@@ -146,6 +147,7 @@ impl Groups {
         if !has_succeeded {
             context.records.clear();
             context.log_lines.clear();
+            // Undo all changes of this decision, beginning with its first record.
             journal.undo_from(0, &mut self.groups, &mut context);
         }
         self.journal = journal;
@@ -239,6 +241,7 @@ impl Core for Groups {
     type Response = GroupResponse;
 
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Command) -> GroupDecision {
+        // Only the latest decision can be undone, so discard the journal of the previous one.
         self.journal.undo.clear();
         self.journal.replaced.clear();
         self.journal.missing_tombstones = None;

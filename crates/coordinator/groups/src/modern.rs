@@ -196,6 +196,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             }
             ModernRecord::Member(id, metadata) => {
                 let former = replace(&mut self.member_metadata, &id, metadata.clone());
+                // Remove the former instance id from the index (`false`), and add the new one (`true`).
                 former.iter().for_each(|former| self.index_instance_id(&id, former, false));
                 metadata.iter().for_each(|metadata| self.index_instance_id(&id, metadata, true));
                 let [old, new] = [&former, &metadata].map(|it| it.as_ref().map(|it| &it.details));
@@ -207,6 +208,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             }
             ModernRecord::Current(id, current) => {
                 let former = replace(&mut self.current_assignments, &id, current.clone());
+                // Remove the former partitions from the index (`false`), and add the new ones (`true`).
                 former.iter().for_each(|former| self.index_owners(&id, former, false));
                 current.iter().for_each(|current| self.index_owners(&id, current, true));
                 ModernRecord::Current(id, former)

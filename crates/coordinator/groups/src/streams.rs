@@ -172,6 +172,8 @@ impl GroupTypeRules for Streams {
         // A corrupt log may lack the metadata of a member. Such a member could be in any process.
         let may_share = |other: &Arc<str>| process(other).is_none_or(|it| Some(it) == process(member_id));
         let is_in_same_process = |copy: &Task| group.other_holders(member_id, copy).any(may_share);
+        // An active copy waits for its owner in any process. Every copy also waits for the other members of
+        // its own process that hold the task, in the same role or in another.
         (task.role == Role::Active && group.other_holders(member_id, task).next().is_some())
             || is_in_same_process(task)
             || Self::other_roles(task).any(|copy| is_in_same_process(&copy))

@@ -259,6 +259,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
         let same = std::mem::replace(&mut shards.topic, id) == id;
         shards.led.retain(|index, shard| {
             let epoch = leader_epochs.get(index);
+            // `continue_in` also moves the shard to the partition's leader epoch, if it can keep its state.
             let stays =
                 same && epoch.is_some_and(|epoch| shard.with_shard(|shard| shard.continue_in(*epoch)));
             if !stays {

@@ -217,6 +217,8 @@ impl<C: HostedCoordinator> Driver<C> {
         client: Option<&StateCreator<'_>>,
         command: C::Command,
     ) -> Outcome<Submitted<C::Response>> {
+        // Wait for the shard's lock, but give up if the disk hangs, because its holder may then never release
+        // it.
         let mut state = self.lock_unless(DiskState::Hung).ok_or(ErrorCode::NOT_COORDINATOR)?;
         if let Some(client) = client {
             state.reserve(client, &command, self.shared.clock.ticks())?;
@@ -242,6 +244,7 @@ impl<C: HostedCoordinator> Driver<C> {
         blocking::block_in_place_if(state.shard.is_long(&command), || {
             let decision = self.shared.with_ctx(|ctx| state.shard.decide(ctx, token, command))?;
             let response = self.carry_out(state, decision, Some(token));
+            // `confirm_leadership` runs even if there already is a response.
             Ok(response.or(self.confirm_leadership(state, Some(token))))
         })
     }
@@ -320,6 +323,7 @@ impl<C: HostedCoordinator> Driver<C> {
                     state.appends.clear();
                 }
                 state.appends.push_back((position, durable));
+                // Start the task that waits for the appends, unless it is already running.
                 if !std::mem::replace(&mut state.is_watched, true) {
                     spawn_job_on(&self.shared.runtime, self.clone().watch_appends());
                 }
@@ -395,6 +399,7 @@ impl<C: HostedCoordinator> Driver<C> {
         while !self.with_shard(|shard| shard.is_closed()) {
             let epoch = self.with_shard(|shard| shard.epoch());
             let is_settled = match self.shared.log.fully_replicated(self.partition, epoch) {
+                // A future means that replication is still in progress. `Ok(None)` means that it is complete.
                 Ok(Some(settled)) => settled.await.is_ok(),
                 settled => settled.is_ok(),
             };

@@ -95,6 +95,7 @@ impl MarkerWriter {
             coordinator_epoch: requested.coordinator_epoch,
             transaction_version: requested.transaction_version.into(),
         };
+        // Refuse a marker without a producer id or without an epoch.
         if producer.0 < 0 || producer.1 < 0 {
             return PendingMarker::Here(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
         }

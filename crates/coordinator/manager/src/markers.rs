@@ -66,6 +66,8 @@ async fn run(inbox: Arc<Inbox>, brokers: Arc<dyn Brokers>, clock: Arc<dyn Clock>
             }
             Some((broker, sent, response)) = in_flight.next() => {
                 let results = response.as_ref().map(results);
+                // A function that looks up the error code of a partition, or `None` if the broker did not
+                // respond.
                 let result = results.as_ref().map(|results| {
                     move |markers: &Markers, TopicPartition { topic, partition }: &TopicPartition| {
                         results.get(&(markers.producer.producer_id, &**topic, *partition)).copied()

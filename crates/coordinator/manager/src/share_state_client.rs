@@ -144,6 +144,8 @@ impl ShareStateClient {
                     // Boxing keeps the future small for local requests.
                     match select(result, self.moved_or_late(&key, broker, deadline).boxed()).await {
                         Either::Left((Ok(result), _)) => result,
+                        // The queue was full, the broker did not respond, the coordinator has moved, or the
+                        // deadline has passed.
                         _ => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()),
                     }
                 }

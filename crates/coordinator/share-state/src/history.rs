@@ -84,6 +84,7 @@ impl LeaderEpochHistory {
     /// delivery outcomes in that write refer to the deposed leader's log, so later comparisons need the
     /// epochs of that log.
     pub(crate) fn after(&self, written: Self) -> Self {
+        // This is the form of history that `up_to` creates for an offset reset.
         let is_reset = matches!(self.0[..], [(_, Offset::MAX)]);
         if written.is_older_than(self) && !is_reset { self.clone() } else { written.recent() }
     }

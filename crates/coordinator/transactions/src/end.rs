@@ -50,6 +50,7 @@ impl Transaction {
             false
         };
         let next_id = || if has_epochs { self.next_id(ids) } else { Ok(NO_PRODUCER_ID) };
+        // The unchanged state, which is written again for clients before version 2 (see above).
         let confirmation = || (!has_epochs).then(|| self.clone());
         match self.state {
             State::Ongoing => Ok(Some(self.prepare(commit, client_version, next_id()?, wall_ms))),

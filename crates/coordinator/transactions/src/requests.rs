@@ -101,6 +101,7 @@ impl Transactions {
             return Decision::nothing();
         }
         let response = add_partitions_response(&added, partitions.len());
+        // There is no record after an error, or after a retry that changes nothing (`Ok(None)`).
         let records = added.ok().flatten().map(|next| self.change(ctx, &id, next)).unwrap_or_default();
         Decision::with(records, from, response)
     }
@@ -252,6 +253,7 @@ impl Transactions {
         let needs_no_markers = next.state.is_prepared() && next.partitions.is_empty();
         let completed = needs_no_markers.then(|| next.complete(ctx.wall.0));
         let last = completed.as_ref().unwrap_or(&next);
+        // The timeout starts when a transaction begins, and not again when it gets more partitions.
         if self.by_id.get(id).is_none_or(|before| before.state != State::Ongoing) {
             self.start_timeout(ctx, id, last);
         }
@@ -285,6 +287,8 @@ impl Transactions {
             State::Ongoing => self.timeouts.get(id).copied(),
             State::PrepareCommit | State::PrepareAbort => Some(ctx.now),
             _ => {
+                // The id expires only once `ctx.earliest` has reached the expiry time too. That clock may
+                // catch up at any moment, so the wait for it is capped.
                 let unsure_ms = due_ms.saturating_sub(ctx.earliest.0).clamp(0, UNTRUSTED_CLOCK_RECHECK_MS);
                 Some(ctx.now.plus(due_ms.saturating_sub(ctx.wall.0).max(unsure_ms)))
             }

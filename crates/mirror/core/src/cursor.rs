@@ -55,6 +55,8 @@ pub fn next_epoch_to_ask(
     source_epoch_end: EpochEnd,
 ) -> Option<LeaderEpoch> {
     let ours = local.epochs.end_of(source_epoch_end.epoch, local.end).epoch;
+    // `ours` is the latest local epoch up to the source's. It must be lower than the requested one too, so
+    // that the search ends.
     (0..source_epoch_end.epoch.min(requested_epoch)).contains(&ours).then_some(ours)
 }
 
@@ -145,13 +147,17 @@ impl Cursor {
         let divergence =
             (fork < local.end).then_some(MirrorProblem::Diverged { fork, end: local.end, epoch: last_epoch });
         let last = if fork > local.start { batch_at(fork - 1)? } else { None };
+        // The last batch before the fork can only be compared if the source still has its last offset.
         let to_compare = last.filter(|last| (source.start..fork).contains(&last.last_offset()));
+        // Equal logs have equal batch boundaries, so the fork cannot lie inside a local batch.
         if last.is_some_and(|last| last.base_offset < fork && fork < last.next_offset()) {
             return Err(MirrorProblem::Differs(fork));
         }
+        // Without a batch to compare first, a divergence is reported immediately.
         if let (Some(divergence), None) = (&divergence, to_compare) {
             return Err(divergence.clone());
         }
+        // The log is empty, and the source has responded with an epoch below the last local one.
         let has_own_epoch = local.start == local.end && (0..last_epoch).contains(&source.epoch_end.epoch);
         Ok(Self {
             params,
@@ -219,6 +225,7 @@ impl Cursor {
         // slow.
         if self.may_reset && (first.is_some() || requested_offset == self.source_end) {
             let start = first.map_or(requested_offset, |first| first.min(requested_offset));
+            // Reset the log if it must begin at another offset, or to remove an epoch that the source lacks.
             accepted.start =
                 (std::mem::take(&mut self.has_own_epoch) || start != self.log_end).then_some(start);
             self.log_end = start;
@@ -270,6 +277,7 @@ impl Cursor {
                 let suspect = batches.pop().map_or(self.next, |previous| previous.header.base_offset);
                 return Err(MirrorProblem::Corrupt(suspect, reason.to_owned()));
             }
+            // Offsets are missing either before the batch or inside it.
             let has_gap = header.base_offset > self.next || header.records_count <= header.last_offset_delta;
             if is_late && has_gap && !self.params.may_skip(self.next + 1) {
                 return Err(MirrorProblem::Compacted { offset: self.next, source_end: self.source_end });
@@ -357,7 +365,10 @@ fn check_comparable(
     fork: Offset,
 ) -> Result<(), MirrorProblem> {
     let epoch = local.last_epoch();
+    // No mirrored batch with a later epoch follows the records from the time when the topic was writable
+    // here.
     let may_be_own = params.start_epoch.is_some_and(|start| epoch <= start) && local.start < fork;
+    // The source has deleted all records that the comparison of the epochs covers.
     let is_hidden = fork.max(source.epoch_end.end_offset) <= source.start;
     if params.follows_deletions && may_be_own && is_hidden && !params.may_skip(local.end) {
         return Err(MirrorProblem::Uncompared {
@@ -370,9 +381,11 @@ fn check_comparable(
     Ok(())
 }
 
-/// True if the local log may be replaced by an empty one that begins at the source's log start offset: it is
-/// blank, or the source has deleted records that were not copied yet, the operator has consented to skip
-/// them, and local retention follows the source's. Such a gap without consent is an error.
+/// True if the local log may be replaced by an empty one that begins at the source's log start offset.
+///
+/// A blank log may always be replaced. Otherwise the question only arises if the source has deleted records
+/// that were not copied yet. Such a gap is an error unless the operator has consented to skip it. With that
+/// consent, the log is replaced if local retention follows the source's.
 fn may_reset_log(
     params: &CursorParams,
     local: &MirroredLog,

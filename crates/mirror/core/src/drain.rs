@@ -127,6 +127,8 @@ impl Drain {
         let mirrored = round.logs.partitions().filter(|(_, state, ..)| state.follows_source());
         let ends: Vec<Offset> = mirrored.filter_map(|(.., partition)| Some(partition?.offset)).collect();
         let groups = round.offsets.groups.clone();
+        // If the end offsets and the groups equal those of the last round, the source has been idle since the
+        // stored time. Otherwise the idle period starts at the end of this round.
         let since = before.filter(|it| it.0 == ends && it.1 == groups).map_or(ended, |it| it.2);
         self.quiet = Some((ends, groups, since));
         if began.since(since) < QUIET_MS {

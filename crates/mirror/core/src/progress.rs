@@ -72,6 +72,7 @@ impl Progress {
         self.problem = None;
         self.fork = None;
         self.record_source_end(source_end, now);
+        // A log that has caught up has reached the newest high watermark, which supersedes an older goal.
         if end >= source_end {
             self.goal = self.source_end;
         }

@@ -66,6 +66,7 @@ impl CopiedConfigs {
             .values
             .iter()
             .filter(|(key, value)| local.get(key.as_str()).is_none_or(|it| **it != ***value));
+        // Remove the local values of the selected configs that are no longer copied from the source.
         let removed = local.keys().filter(|key| {
             table::find(Scope::Topic, key).is_some()
                 && settings.selects_config(key)

@@ -31,6 +31,7 @@ pub(crate) async fn check(name: &str, values: &Values, context: &MirrorContext) 
     {
         return Err("bootstrap.servers points to this cluster itself. Set it to the source".to_owned());
     }
+    // Listing the groups of every broker tests that each one is reachable. Only errors matter.
     for listed in join_all(source_metadata.brokers.iter().map(|broker| source.groups(broker.id))).await {
         listed?;
     }
@@ -57,6 +58,7 @@ pub(crate) async fn check(name: &str, values: &Values, context: &MirrorContext) 
 /// no replica of the topic.
 async fn unreadable(source_metadata: &SourceMetadata, names: &[&str]) -> Result<Vec<Note>, String> {
     let broker = source_metadata.brokers.first().ok_or("the source reports no running broker")?;
+    // Fetch beyond the end of the log, so that the response has an error code but no records.
     let past_end = names.iter().map(|name| Position::new(TopicPartition::new(*name, 0), i64::MAX)).collect();
     let fetched = source_metadata.source.client.fetch(broker.id, past_end, FetchOptions::default()).await;
     let fetched = fetched.map_err(|error| format!("cannot fetch from the source: {error}"))?;

@@ -62,6 +62,7 @@ impl MirrorLink {
             let mut pause = RETRY;
             let mut last_error = None;
             while self.topics().iter().any(|topic| topic.state == MirrorState::Stopping) {
+                // Run the steps, and log an error only if it differs from the previous one.
                 if self.is_coordinating_broker()
                     && let Err(text) = Box::pin(self.finish_ready()).await
                     && last_error.replace(text.clone()) != last_error
@@ -87,6 +88,8 @@ impl MirrorLink {
 
     /// Performs the steps once for these topics. Topics whose leaders are not ready remain stopping.
     async fn finish_some(&self, topics: &[MirroredTopic]) -> Result<(), String> {
+        // Step 1. `merge_other_brokers` sends the action to the other brokers, and merges their reports into
+        // ours.
         let DrainCheck { shortened, intact } = DrainCheck::of(
             topics,
             &self.merge_other_brokers(self.partition_report(), Action::Describe).await,
@@ -99,17 +102,20 @@ impl MirrorLink {
                 self.name
             );
         }
+        // Step 2, on this broker and on the others at the same time.
         let others =
             self.merge_other_brokers(self.empty_report(), Action::WriteCutoverMarkers(intact.clone()));
         let (own, mut responses) = tokio::join!(self.write_cutover_markers(&intact), others);
         responses.merge(own);
         let mut sealed = SealedTopics::of(topics, &responses);
+        // Step 3.
         for ends in std::mem::take(&mut sealed.ends).chunks(MAX_PARTITIONS) {
             let own = self.lower_offsets(ends).await;
             sealed.on_offsets_lowered(
                 &self.merge_other_brokers(own, Action::LowerOffsets(ends.to_vec())).await,
             )?;
         }
+        // Step 4.
         for topics in sealed.ready.chunks(MAX_PARTITIONS) {
             self.alter(MirrorChange::Finish(topics.to_vec())).await?;
             info!(
@@ -157,6 +163,7 @@ impl MirrorLink {
     /// stale.
     pub(crate) async fn compare_end_offsets(&self) -> Result<Status, String> {
         let source_metadata = self.refresh().await?;
+        // `|_| true` selects the topics in every mirror state.
         let ends = self.source_ends(&source_metadata, |_| true).await;
         let topics = ends.iter().map(|(led, _)| led.replica.name().topic.clone()).collect();
         let disagreement = Box::pin(source_metadata.confirm(&topics)).await.err();

@@ -176,13 +176,18 @@ impl Fetcher {
                 self.core.throttle(now, |key| self.awaiting_followers.contains(key));
                 until = until.min(now.plus(FOLLOWER_WAIT_MS));
             }
+            // The wait ends after the configured fetch wait, or when the next comparison of logs or the next
+            // check of the followers is due.
             let wait_ms = until.since(now).max(0) as i32;
             match self.core.next(now) {
                 Step::Fetch(request) => {
+                    // If logs have just been compared, request an immediate response for their new cursors.
                     Box::pin(self.fetch(&request, if has_new { 0 } else { wait_ms })).await
                 }
                 _ => {
                     let wait = millis(FOLLOWER_WAIT_MS.min(wait_ms.into()));
+                    // There is nothing to fetch, so wait for new jobs. The fetcher ends if their sender is
+                    // gone.
                     if let Ok(Err(_)) = timeout(wait, jobs.clone().changed()).await {
                         return;
                     }
@@ -220,6 +225,8 @@ impl Fetcher {
             partition_bytes: settings.partition_bytes,
             may_raise: true,
             response_bytes: settings.response_bytes.div_ceil(jobs.fetchers_of_leader.max(1)),
+            // The fetchers share the memory pool equally. With a throttle, they share at most one second's
+            // worth of bytes.
             memory_bytes: (memory.min(settings.rate.unwrap_or(usize::MAX)) / jobs.fetchers.max(1)).max(1),
             appenders: 1,
         });
@@ -320,6 +327,7 @@ impl Fetcher {
                 self.awaiting_followers.insert(key);
             }
         }
+        // A rejected batch is reported only now, after the valid batches before it were appended.
         accepted.problem.map_or(Ok(()), Err)?;
         if is_first {
             cursor.check_first(&records)?;

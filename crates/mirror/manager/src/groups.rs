@@ -68,6 +68,7 @@ impl MirrorLink {
             if self.is_stopped() {
                 self.store_report(&self.groups_report, &Status::default());
             } else {
+                // `false`: a periodic copy need not be exact, unlike the one before a planned cutover.
                 Box::pin(self.copy_offsets(false)).await;
             }
             sleep(interval).await;
@@ -83,6 +84,7 @@ impl MirrorLink {
                 .await;
             let has_errors = !self.groups_report.lock().notes.is_empty();
             let logs = self.merge_other_brokers(self.partition_report(), Action::Describe).await;
+            // Select the read-only partitions whose offsets are not being copied at present.
             let interrupted = logs.partitions().filter(|(_, state, _, status)| match state {
                 MirrorState::Mirroring => has_errors || status.is_none_or(|it| it.problem.is_some()),
                 _ => state.is_read_only(),
@@ -145,6 +147,7 @@ impl MirrorLink {
             // planned cutover waits until a later run has copied the offsets.
             report.group_partitions.insert(0, false);
         }
+        // Keep only the groups that this broker coordinates.
         groups.retain(|it| {
             report.group_partitions.get(&self.context.groups.partition_of(&it.id)) == Some(&true)
         });
@@ -162,6 +165,7 @@ impl MirrorLink {
         let logs = self.merge_other_brokers(self.partition_report(), Action::Describe).await;
         for groups in fetched.chunks(AT_ONCE) {
             for (mut status, pending) in self.submit(groups, &logs) {
+                // `Ok(true)` means that the coordinator has kept an offset of this cluster's clients.
                 match is_local(pending.outcome().await) {
                     Ok(true) => status.state = status.state.max(GroupState::Local),
                     Ok(false) => {}
@@ -307,6 +311,7 @@ fn clamp(
         let log = logs.partition(&offsets.name, one.partition_index);
         let state =
             match log.and_then(|log| Some((log, log.clamp(source_offset, one.committed_leader_epoch)?))) {
+                // For example, the offset is pending in an open transaction at the source.
                 _ if one.error_code != 0 => GroupState::Active,
                 None => GroupState::Behind,
                 Some((log, (offset, leader_epoch))) => {

@@ -38,6 +38,7 @@ impl MirrorLink {
             if self.topics().iter().any(|topic| topic.state == MirrorState::Stopped) {
                 source_metadata = self.refresh().await.unwrap_or(source_metadata);
             }
+            // Fetch the source's end offsets of the topics that are not mirroring, which updates their lag.
             if !self.source_ends(&source_metadata, |state| state != MirrorState::Mirroring).await.is_empty() {
                 let mut grown = FirstFew::default();
                 for (topic, state, index, status) in self.partition_report().partitions() {
@@ -45,6 +46,7 @@ impl MirrorLink {
                         grown.push(format_args!("{topic}-{index}"));
                     }
                 }
+                // Warn only if more partitions have grown than at the previous poll.
                 if std::mem::replace(&mut reported, grown.count()) < reported {
                     warn!(
                         "The source of the mirror {} has records that the cutover has left behind: {grown}. \

@@ -193,6 +193,7 @@ impl MirrorLink {
     /// Asks the source for its metadata, and publishes the result.
     pub(crate) async fn refresh(&self) -> Result<Arc<SourceMetadata>, String> {
         let result = Box::pin(self.fetch_source_metadata()).await;
+        // Log only when the source becomes reachable or unreachable, not at every attempt.
         match (self.source_metadata.send_replace(Some(result.clone())), &result) {
             (Some(Err(_)), Ok(_)) => info!("The mirror {} reaches its source again", self.name),
             (None | Some(Ok(_)), Err(error)) => warn!("The mirror {} copies nothing: {error}", self.name),
@@ -253,6 +254,7 @@ impl MirrorLink {
                 })
             };
             let led = led_partitions.entry(replica.id()).or_insert_with(new);
+            // The replica was recreated, so the progress of the previous one no longer applies.
             if !Arc::ptr_eq(&led.replica, replica) {
                 *led = new();
             }
@@ -293,6 +295,7 @@ impl MirrorLink {
         // After a cutover, the mirrored records end where the first epoch with local writes begins.
         let is_own = |epoch| topic.own_epoch.is_some_and(|own| epoch >= own);
         let own_start = log.epochs.entries().iter().find(|(epoch, _)| is_own(*epoch));
+        // Without such an epoch, all committed records are mirrored ones.
         let offset = own_start.map_or(view.high_watermark, |(_, start)| *start);
         let mut progress = led.progress.lock();
         if topic.state == MirrorState::Starting {

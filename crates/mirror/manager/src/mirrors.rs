@@ -86,6 +86,7 @@ impl Mirrors {
                     return Ok(links.iter().map(|it| it.describe()).collect());
                 }
                 (Action::CopyTopics, Some(link)) => link.copy_topics().boxed().await,
+                // `true`: a planned cutover needs an exact copy.
                 (Action::CopyOffsets, Some(link)) => link.copy_offsets(true).boxed().await,
                 (Action::CompareEndOffsets, Some(link)) => link.compare_end_offsets().boxed().await?,
                 (Action::WriteCutoverMarkers(topics), Some(link)) => {

@@ -51,6 +51,7 @@ impl MirrorLink {
         let mut seen = self.local_version();
         loop {
             let source_metadata = metadata_updates.borrow_and_update().clone();
+            // True if the local leaders and configs are the same as in the previous iteration.
             let is_fresh = std::mem::replace(&mut seen, self.local_version()) == seen;
             let planned = source_metadata
                 .as_ref()
@@ -71,8 +72,10 @@ impl MirrorLink {
                 });
                 let fetchers_of_leader = leaders.iter().filter(|leader| **leader == route.leader).count();
                 let jobs = Jobs { partitions, fetchers: leaders.len(), fetchers_of_leader };
+                // Store the new list, and wake the fetcher only if it differs from the previous one.
                 sender.send_if_modified(|old| std::mem::replace(old, jobs) != *old);
             }
+            // Wait until the local leaders, the local configs or the source's metadata change.
             while self.local_version() == seen {
                 tokio::select! {
                     _ = metadata_updates.changed() => break,

@@ -60,7 +60,8 @@ pub(crate) struct Source {
 #[derive(Clone, Copy, Default)]
 struct MetadataBroker {
     broker: Option<NodeId>,
-    /// False if any broker is used instead, because this one has failed or has always been the only one.
+    /// False if any broker is used instead. That is the case after a request to this broker has failed, and
+    /// as long as the source has only ever had one broker.
     is_usable: bool,
 }
 

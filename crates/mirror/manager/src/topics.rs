@@ -99,6 +99,7 @@ impl MirrorLink {
         let mut names = Vec::new();
         for (name, source_topic) in &source_metadata.topics {
             let is_selected = source_metadata.source.settings.selects_topic(name);
+            // The mirror, possibly another one, that keeps the local topic of this name read-only.
             let owner = TopicMirror::of(image.topic_config(name)).filter(|it| it.state.is_read_only());
             if is_selected && owner.is_none() && image.topic(name).is_some() {
                 report.writable.insert(name.clone());
@@ -171,6 +172,7 @@ impl MirrorLink {
             return (has_changed || complete_at.is_some())
                 .then_some(MirrorTopicSpec { complete_at, ..update });
         }
+        // New partitions are still added, without the configs, if all problems only concern records.
         if has_grown && leaders.all(|it| it.problem.as_ref().is_none_or(MirrorProblem::concerns_records)) {
             return Some(MirrorTopicSpec { configs: Vec::new(), ..update });
         }

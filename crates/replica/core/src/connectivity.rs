@@ -158,6 +158,7 @@ impl Connectivity {
     /// `sent`. Kafka's controllers send no `grant`.
     fn renew(&mut self, sent: Millis, now: Millis, grant: Option<SessionGrant>) {
         if let Some(grant) = grant {
+            // The session had expired, so the image must catch up before the session counts again.
             if !self.is_renewed(now) {
                 self.needed_offset = grant.metadata_offset;
             }
@@ -228,6 +229,7 @@ impl Connectivity {
             last_fetch_response: fetched(broker.id),
         });
         let due = self.tick(now, image.position.offset, &others.collect::<Vec<_>>());
+        // This broker's own image can also show that it is fenced.
         if is_only_others_unfenced(node, image.alive_brokers().map(|broker| broker.id).collect()) {
             self.record_fenced_by(node);
         }
@@ -241,6 +243,7 @@ impl Connectivity {
         self.age_session(now, offset, elapsed_ms);
         let leaders =
             self.monitored.values().filter(|monitored| monitored.broker.last_fetch_response.is_some());
+        // The longest silence of a leader that this broker follows, if that leader is suspected.
         let suspect_silent_ms = leaders
             .map(|monitored| monitored.silent_ms + elapsed_ms)
             .max()
@@ -294,6 +297,7 @@ impl Connectivity {
         // link, so the silence keeps counting even if that broker gets a new epoch or is fenced.
         let is_isolated =
             !self.has_lapsed() && previous.is_some_and(|it| it.silent_ms >= 2 * self.settings.session_ms);
+        // Otherwise, the count of silence restarts when that broker restarts, or is fenced or unfenced.
         let previous = previous.filter(|previous| {
             is_isolated
                 || (previous.broker.epoch == broker.epoch && previous.broker.is_fenced == broker.is_fenced)
@@ -303,6 +307,7 @@ impl Connectivity {
             // The network partition that has stopped the heartbeats has probably made this broker unreachable
             // too.
             None if self.heartbeats_are_failing() => self.settings.session_ms / 2,
+            // A possible successor of a suspected leader starts as suspected, so that it is probed at once.
             None if broker.last_fetch_response.is_none() => {
                 suspect_silent_ms.map_or(0, |ms| ms.min(self.suspect_ms() + elapsed_ms))
             }
@@ -357,6 +362,7 @@ impl Connectivity {
             !monitored.broker.is_fenced && monitored.silent_ms < self.settings.session_ms
         };
         let reached = others.iter().filter_map(|id| self.monitored.get(id)).filter(answers).count() + 1;
+        // `reached` includes this node and `others` does not, so exactly half of all voters is enough.
         2 * reached > others.len()
     }
 

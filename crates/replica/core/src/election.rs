@@ -51,6 +51,8 @@ impl LogReport {
     /// older epoch, which would show that it has missed an unclean election.
     pub fn contains(&self, other: &Self) -> bool {
         let epoch_at = |offset| self.epochs.iter().rfind(|(_, first)| *first <= offset).map(|it| it.0);
+        // The three cases: this log begins before the end of `other`; `other` has no records; this log has
+        // already deleted the last offset of `other`.
         if self.start < other.end {
             self.end >= other.end && epoch_at(other.end - 1) == Some(other.last_epoch())
         } else if other.epochs.is_empty() {

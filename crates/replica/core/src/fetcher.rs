@@ -236,7 +236,8 @@ impl FetcherCore {
         }
     }
 
-    /// Pauses a partition whose log could not be synced. The sync is repeated after the pause.
+    /// Pauses a partition whose log could not be synced. After the pause, it is synced again before it is
+    /// fetched.
     pub fn sync_failed(&mut self, key: &TopicPartitionId, now: Millis) {
         self.pause(key, false, now);
     }
@@ -359,6 +360,7 @@ impl FetcherCore {
         if let Some(unsynced) = self.unsynced.as_mut().filter(|unsynced| !unsynced.is_empty()) {
             return Step::Sync(std::mem::take(unsynced).into_iter().collect());
         }
+        // There is nothing to fetch until the first pause ends or a partition is assigned.
         if self.ready == 0 {
             self.session.reset();
             return Step::Wait(self.paused.first().map(|(until, _)| *until));
@@ -411,6 +413,7 @@ impl FetcherCore {
             return false;
         }
         self.set_stage(*key, Stage::Appending);
+        // Only the append of a lagging partition is not awaited, and only while fetching ahead.
         let is_awaited = !(self.fetches_ahead() && self.backlog.contains(key));
         (if is_awaited { &mut self.awaited_appends } else { &mut self.unawaited_appends }).insert(*key);
         is_awaited
@@ -487,6 +490,7 @@ impl FetcherCore {
             matches!(error, ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
         match error {
             ErrorCode::NONE => return ResponseAction::Apply(sent),
+            // Request the leader's offset range at once, but only after a pause if there were errors before.
             _ if is_outside && partition.failures == 0 => self.set_stage(*key, Stage::OutOfRange),
             _ => self.pause(key, is_outside, now),
         }
@@ -505,8 +509,9 @@ impl FetcherCore {
         self.set_stage(*key, Stage::Paused(until, reason));
     }
 
-    /// Pauses a partition whose response could not be applied, or only in part. The backoff is reset only if
-    /// the log has grown, because otherwise a repeated error would always count as the first one.
+    /// Pauses a partition whose response was not applied completely, or whose truncation has not changed the
+    /// log. The backoff is reset only if the log has grown, because otherwise a repeated error would always
+    /// count as the first one.
     pub fn apply_failed(
         &mut self,
         key: &TopicPartitionId,
@@ -543,6 +548,7 @@ impl FetcherCore {
             self.session.touch(*key);
             self.mark_unsynced(*key);
         }
+        // The log was truncated, so the replica needs the leader's high watermark again.
         if position.log_end < before.log_end {
             self.session.request_offsets_again(*key);
         }

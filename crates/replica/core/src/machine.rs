@@ -433,6 +433,7 @@ impl Partition {
             self.mark_caught_up(out);
         }
         let reached = high_watermark.clamp(self.local_start, self.log_end);
+        // A follower's high watermark moves back only in a mirrored partition.
         if reached > self.high_watermark || (reached < self.high_watermark && self.may_be_mirrored_again()) {
             self.high_watermark = reached;
             self.on_high_watermark_moved(reached);
@@ -445,6 +446,7 @@ impl Partition {
 
     /// Records that all records were removed, and that the empty log now starts at `at`.
     fn on_log_reset(&mut self, at: Offset, out: &mut Effects) {
+        // A leader that discards a salvaged log has truncated it, so its term now begins at `at`.
         if let (Some(_), State::Leader(leader)) = (self.gap(), &mut self.state) {
             leader.has_truncated = true;
             leader.term_start = at;
@@ -456,6 +458,7 @@ impl Partition {
         self.high_watermark = at;
         self.epochs = LeaderEpochs::default();
         self.producers = OnDemand::default();
+        // The log is empty, and all later records come from the leader, so nothing needs a comparison.
         self.matched_end = Offset::MAX;
         self.mark_as_prefix(out);
         out.view_changed = true;
@@ -474,6 +477,7 @@ impl Partition {
         self.high_watermark = self.high_watermark.min(end);
         self.epochs.truncate_to(end);
         self.set_producers(producers);
+        // The truncation has removed everything from the gap on, so only the newest records are missing.
         if self.gap() == Some(end) {
             self.mark_as_prefix(out);
         }

@@ -35,6 +35,7 @@ impl Partition {
         // A pending leader does not need to keep its old segments, because its comparison has shown that
         // remote storage has all their records.
         let is_kept = std::mem::take(&mut effects.keeps_files) || self.must_resync();
+        // If the old segments must be kept but cannot be moved, cancel the effects that would delete them.
         if is_replaced
             && is_kept
             && self.pending_leader_epoch().is_none()

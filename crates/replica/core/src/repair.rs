@@ -97,6 +97,7 @@ impl<'a> ReplicaStatus<'a> {
 
     /// True if the partition has a leader and enough in-sync replicas without this one.
     fn can_spare(&self) -> bool {
+        // `min.insync.replicas`, but at most the number of other replicas, and at least one.
         let needed = self.min_isr.min(self.replicas.len().saturating_sub(1)).max(1);
         self.leader != NO_LEADER && self.others().count() >= needed
     }
@@ -239,6 +240,7 @@ impl Repair {
                     Step::VerifySource(status.leader)
                 }
             }
+            // The replica is ineligible, the verified source leads, and enough replicas remain in sync.
             Stage::Leaving(source, _)
                 if status.is_ineligible && status.leader == source && status.can_spare() =>
             {

@@ -424,6 +424,8 @@ impl Leader {
             IsrResponse::Decided { leader_epoch, partition_epoch, isr } => {
                 let keeps_all = self.isr.iter().all(|member| isr.contains(member));
                 let newer = leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch;
+                // A smaller ISR takes effect only through the metadata, so its proposal stays pending. See
+                // `IsrResponse::Decided`.
                 if keeps_all && newer {
                     if proposal.isr == self.isr {
                         // The proposal only confirmed the sync, and the controller has answered it without

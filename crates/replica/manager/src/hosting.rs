@@ -223,6 +223,7 @@ impl Hosting {
         let refused = std::mem::take(&mut self.pending_creations);
         let topics: HashSet<_> = refused.iter().map(|name| &name.topic).collect();
         let image = self.components.registry.image();
+        // Each topic is passed as its own previous state, so that existing replicas stay unchanged.
         self.host(topics.into_iter().filter_map(|name| image.topic(name)).map(|topic| (Some(topic), topic)));
         self.components.registry.next_generation();
         self.report_changes();
@@ -245,6 +246,7 @@ impl Hosting {
         let topics: HashSet<TopicId> = replicas.iter().map(|replica| replica.topic_id).collect();
         // Configuration changes were skipped during the hang, so apply the settings of all topics.
         self.apply_topic_configs(&image, &image, true);
+        // Without a previous state, the role of every partition is applied again.
         self.host(topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)));
         // Requests are served only from here on, because only now have former leaders learned that they were
         // replaced.
@@ -323,6 +325,7 @@ impl Hosting {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (number, assigned) in topic.iter() {
             let existing = hosted.as_ref().and_then(|topic| topic.partition(number)).cloned();
+            // A salvage retires the replica, which is then created again below from the salvaged log.
             let existing = existing.filter(|replica| !self.salvage_if_elected(replica, assigned));
             let is_new = existing.is_none();
             let replica = if assigned.is_replica(registry.node) {
@@ -330,16 +333,19 @@ impl Hosting {
             } else {
                 None
             };
+            // The partition was added to an existing topic.
             if before.is_some_and(|before| number >= before.partition_count()) {
                 self.changes.added.insert(TopicPartitionId { topic: topic.id, partition: number });
             }
             let before = before.and_then(|topic| topic.partition(number));
+            // Apply the role if the replica is new or its partition has changed, unless its disk hangs.
             if let Some(replica) = replica.as_ref().filter(|replica| !replica.is_stuck())
                 && (is_new || before.is_none_or(|before| !Arc::ptr_eq(before, assigned)))
             {
                 self.apply_role(replica, assigned, &settings);
                 self.check_dir(replica, assigned);
                 if before.is_some_and(|before| removes_needed_copy(before, assigned, &settings)) {
+                    // Start the sync without waiting for it.
                     drop(replica.request_sync());
                 }
             }
@@ -432,6 +438,8 @@ impl Hosting {
                 replica.with(|state| state.log.as_mut().map(|log| log.update_config(config)));
                 replica
                     .on(Event::SettingsChanged(self.partition_settings(&settings, replica.name.partition)));
+                // The new settings may show a finished cutover. Write its missing markers, or schedule a
+                // retry.
                 replica.location().dir.store_retry.retry_unless(replica.restore_cutover_markers());
                 replica.drop_remote_if_switched_off(was_tiered);
             }
@@ -441,10 +449,12 @@ impl Hosting {
     /// Stops applying images. Returns the broker epoch for the clean shutdown files, and the logs without a
     /// replica.
     ///
-    /// The epoch tells the next startup that no replica has lost records. It is -1, which makes no replica of
-    /// this broker eligible, if a replica still lacks records that it has lost, or if a corrupt replica is
-    /// still in the ISR or the ELR. The latter is necessary because the replica is recreated empty once an
-    /// operator has moved its log away, and must then not be elected.
+    /// The epoch tells the next startup that no replica has lost records. In two cases it is -1, which makes
+    /// no replica of this broker eligible:
+    ///
+    /// - A replica still lacks records that it has lost.
+    /// - A corrupt replica is still in the ISR or the ELR. It is recreated empty once an operator has moved
+    ///   its log away, and must then not be elected.
     pub(crate) fn close(&mut self, broker_epoch: i64) -> (i64, Vec<(Arc<Dir>, Log)>) {
         self.closed = true;
         let mut has_loss = self.logs.has_loss();

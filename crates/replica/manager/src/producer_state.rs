@@ -61,6 +61,8 @@ pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Opti
     let mut reservation = memory.for_loading().new_reservation();
     let reader = log.reader();
     let mut error = None;
+    // Begin with the newest snapshot, or else with the producer state that was saved for the log start. If
+    // the chosen one is corrupt, replay the whole log into an empty table.
     let mut at_start = || reader.producers_at_start().map_err(|failure| error = Some(failure)).ok()?;
     let snapshot = log.producer_snapshot().or_else(|| Some((reader.log_start(), at_start()?)));
     let restored = snapshot.and_then(|(offset, bytes)| Some((offset, from_snapshot(&bytes)?)));
@@ -76,6 +78,8 @@ pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Opti
             }
             Err(ReadError::StorageError(failure)) => {
                 error = error.or(Some(failure));
+                // Continue after the corrupt range. If no such range is known, the rest of the log cannot be
+                // read.
                 let Some(corruption) =
                     reader.corruption().into_iter().find(|corruption| corruption.offsets.end > next)
                 else {

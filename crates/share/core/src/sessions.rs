@@ -98,6 +98,8 @@ impl Sessions {
         if fetch.epoch == CLOSE {
             return self.acknowledge(member, CLOSE).map(|()| SessionPartitions::default());
         }
+        // Compute the new size before changing anything, so that a rejected request leaves the session as it
+        // was. A request that opens a session keeps none of the member's previous partitions.
         let none = BTreeSet::new();
         let old = self.sessions.get(member).map_or(&none, |session| &session.partitions);
         let (kept, forgotten) = if fetch.epoch == OPEN { (&none, &none) } else { (old, fetch.forgotten) };
@@ -120,6 +122,7 @@ impl Sessions {
         }
         self.partitions = total_partitions;
         let mut partitions: Vec<_> = session.partitions.iter().copied().collect();
+        // Begin with a different partition in each fetch, so that none starves.
         partitions.rotate_left(session.fetches.checked_rem(size).unwrap_or(0));
         session.fetches = session.fetches.wrapping_add(1);
         let request = session.request;

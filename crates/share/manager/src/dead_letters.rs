@@ -92,6 +92,8 @@ impl DeadLetterWriter {
             let download = LongPoll::new(usize::MAX);
             let _ = download.watch(source, &source.view(), false);
             let built = block_in_place(|| fill(LetterBatchBuilder::new(context, letters, limits), source));
+            // `None` means that the first record is still being downloaded. Wait for it, and build the batch
+            // again.
             let Some(built) = built.map_err(failed)? else {
                 if !download.until(Instant::now() + DOWNLOAD_TIMEOUT).await {
                     return Err(failed(
@@ -100,6 +102,7 @@ impl DeadLetterWriter {
                 }
                 continue;
             };
+            // All offsets were transaction markers, which get no dead letters.
             if built.letters == 0 {
                 return Ok(built.end);
             }
@@ -163,6 +166,8 @@ fn fill(mut letters: LetterBatchBuilder<'_>, source: &Replica) -> Result<Option<
             read => read.map_err(unreadable)?,
         };
         if batches.is_empty() && from < source.view().local_start {
+            // The next record is being downloaded. Return the batch so far, unless no offset has been handled
+            // yet.
             return Ok((Some(from) != first).then(|| letters.build()));
         } else if batches.is_empty() {
             // Either this is a new leader that does not know its high watermark yet, or the remaining records

@@ -167,6 +167,7 @@ impl Deliveries {
     ) -> Result<Option<PendingStateWrite>, ApiError> {
         match self.loaded_partition(&member.group, partition) {
             Some(loaded) => loaded.acknowledge(&member.id, acknowledgements),
+            // The share partition is not loaded. Report a lost leadership if that is the reason.
             None => Err(self.leader(partition).err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).into()),
         }
     }

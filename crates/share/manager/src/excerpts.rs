@@ -90,6 +90,7 @@ impl UnpackedBatch {
 /// that batch or its pages. Returns `None` if the stored batch is malformed or smaller than the excerpt.
 pub(crate) fn excerpt(header: &BatchHeader, sources: &[Batch], wanted: &[Range<Offset>]) -> Option<Batch> {
     let span = span(wanted)?;
+    // Returns the first wanted offset at or after `from`, or `Offset::MAX` if there is none.
     let next_wanted = |from: Offset| {
         let next = wanted.get(wanted.partition_point(|offsets| offsets.end <= from));
         next.map_or(Offset::MAX, |offsets| offsets.start.max(from))
@@ -97,6 +98,7 @@ pub(crate) fn excerpt(header: &BatchHeader, sources: &[Batch], wanted: &[Range<O
     let mut excerpt = builder(header, span.start);
     let mut fits = true;
     let mut next = span.start;
+    // Decode only the sources that contain a wanted offset.
     while fits
         && let Some(source) = sources.get(sources.partition_point(|it| it.header.next_offset() <= next))
     {
@@ -107,6 +109,7 @@ pub(crate) fn excerpt(header: &BatchHeader, sources: &[Batch], wanted: &[Range<O
                     excerpt.append_copy(record);
                 }
             }
+            // Stop when the excerpt would be too large, or after the last wanted record.
             fits && record.offset + 1 < span.end
         })?;
         next = next_wanted(source.header.next_offset());
@@ -124,6 +127,7 @@ pub(crate) fn join(mut excerpts: &[Batch]) -> Vec<bytes::Bytes> {
                 && append_time(&next.header) == append_time(&first.header)
                 && next.header.last_offset() - first.header.base_offset <= i32::MAX.into()
         };
+        // Split off the leading excerpts that can share one header.
         let same;
         (same, excerpts) = excerpts.split_at(excerpts.iter().take_while(fits).count());
         let mut all = builder(&first.header, first.header.base_offset);

@@ -134,6 +134,8 @@ impl Deliveries {
             let mut loaded = pin!(self.load_scheduler.changed.notified());
             let is_last = Instant::now() >= fetch.deadline;
             let (is_loading, attempt) = block_in_place_if(is_long, || {
+                // From the second attempt on, register for wakeups before looking for records, so that no
+                // change in between is missed.
                 let is_loading = first_errors.is_some() && {
                     loaded.as_mut().enable();
                     self.watch(fetch, &poll, &changed)
@@ -272,6 +274,7 @@ impl Deliveries {
                 core.next_batch_request(acquisition),
             )
         };
+        // A share partition that is closed or is checking its state delivers nothing.
         let Some((isolation, sends_excerpts, mut next)) = share_partition.deliver(begin) else {
             return Ok(());
         };
@@ -282,6 +285,7 @@ impl Deliveries {
         {
             let offsets = batch.header.base_offset..batch.header.next_offset();
             let bytes = batch.header.size_in_bytes();
+            // The response is full. Using up the work budget also skips the remaining partitions.
             if attempt.has_records && bytes > attempt.bytes_left {
                 attempt.work_left = 0;
                 break;
@@ -295,6 +299,7 @@ impl Deliveries {
             });
             let has_acquired;
             (has_acquired, next) = step.unwrap_or_default();
+            // Count the bytes that are read but not sent. Building an excerpt adds the bytes that it unpacks.
             let mut unsent = if has_acquired { 0 } else { bytes };
             if has_acquired {
                 let acquired = sends_excerpts.then(|| acquisition.acquired_from(offered.offsets.start));

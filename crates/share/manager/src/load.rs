@@ -72,6 +72,7 @@ impl Deliveries {
             Ok(replica) => replica,
             Err(code) => return Slot::Failed(code),
         };
+        // If the group has too many queued loads, the fetch waits and tries again when a place becomes free.
         let Some(permit) = self.load_scheduler.enter(group) else { return Slot::Loading };
         let mut slots = self.slots.write();
         let slot = slots.entry(group.clone()).or_default().entry(partition).or_insert_with(|| {

@@ -118,8 +118,11 @@ impl Deliveries {
             if is_due {
                 next_round = Instant::now() + INTERVAL;
             }
+            // A round runs if the leaderships differ from those of the last iteration, or if its time has
+            // come.
             let is_round = last_leaderships.replace(leaderships) != Some(leaderships) || is_due;
             let has_all = !is_round || self.add_keys(&finder, is_due, &mut keys).await;
+            // This becomes false if anything must be retried before the next periodic round.
             let mut is_settled = has_all;
             let mut refreshes =
                 stream::iter(keys).map(|key| self.refresh_status(key)).buffer_unordered(AT_ONCE);
@@ -186,6 +189,7 @@ impl Deliveries {
         let should_monitor =
             self.leader(key.partition).is_ok() && self.loaded_partition(&key.group, key.partition).is_none();
         let status = if should_monitor { self.stored_progress(&key).await.transpose() } else { None };
+        // The share partition is loaded, has another leader, or has no start offset, so it needs no status.
         let Some(status) = status else {
             self.monitor.forget(&key);
             return true;
@@ -241,6 +245,7 @@ impl Deliveries {
     /// Evicts old unpacked batches, and drops the dead-letter counts of groups that no longer use the topic
     /// on this broker.
     fn drop_unused(&self) {
+        // Without a size limit, only the batches that have been idle for too long are evicted.
         lock(&self.unpacked_cache).shrink(self.dependencies.clock.ticks(), usize::MAX);
         let of_topic = |key: &ShareKey| (key.group.clone(), key.partition.topic);
         let mut used: BTreeSet<_> = lock(&self.monitor.statuses).keys().map(of_topic).collect();

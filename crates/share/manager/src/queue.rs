@@ -216,6 +216,7 @@ impl LoadedSharePartition {
         let idle = guard.take_if(|state| state.core.is_idle());
         drop(guard);
         self.finish_close(idle, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        // This has no effect if the share partition has just been closed.
         self.change(|state| state.wants_check = true);
     }
 
@@ -249,6 +250,7 @@ impl LoadedSharePartition {
     /// Applies new group settings, and closes the share partition if this broker has lost the leadership.
     pub(crate) fn follow_metadata(self: &Arc<Self>, settings: impl FnOnce() -> Arc<DeliverySettings>) {
         let leader = self.deliveries.leader(self.key.partition).ok();
+        // The epoch is `None` if this broker no longer leads, or if the replica has been replaced.
         let epoch = leader
             .filter(|leader| Arc::ptr_eq(leader, &self.replica))
             .map(|leader| leader.view().leader_epoch);
@@ -303,6 +305,7 @@ impl LoadedSharePartition {
             let total_bytes = self.deliveries.waiting_bytes.fetch_add(growth, Relaxed).wrapping_add(growth);
             let has_memory = bytes == 0 || total_bytes + bytes < self.deliveries.half_of_memory;
             state.core.set_has_memory(has_memory);
+            // A loaded state counts as excess until it fits into the memory limit or into the lock limit.
             if let Some(counted) = state.excess {
                 state.excess = (!has_memory && state.core.needs_memory()).then_some(bytes);
                 self.deliveries

@@ -111,15 +111,18 @@ impl Deliveries {
         let start = progress.stats.start.max(view.log_start);
         let end = progress.stats.end.max(start);
         let unread = (view.high_watermark - end).max(0);
+        // A full window delays nothing if the log has no further records.
         if unread == 0 {
             progress.diagnostics.limit = None;
         }
+        // Read the timestamp from the log, unless it is cached for this start offset.
         progress.oldest = progress.oldest.filter(|(offset, _)| *offset == start).or_else(|| {
             let header =
                 replica.read_batches(start, 1, isolation_of(&progress.settings)).ok()?.first()?.header;
             (header.max_timestamp >= 0).then_some((start, header.max_timestamp))
         });
         let now = self.dependencies.clock.wall().0;
+        // True if the group has read up to the last stable offset, and waits for an open transaction.
         let is_undecided = progress.settings.reads_committed && unread > 0 && end >= view.last_stable_offset;
         Backlog {
             start,

@@ -49,6 +49,7 @@ impl Deliveries {
                     state.is_running = false;
                     return;
                 };
+                // `Ok` has a share partition that is due, and `Err` the time at which the next one will be.
                 state.deadlines.pop_due(now).ok_or(at)
             };
             match next {

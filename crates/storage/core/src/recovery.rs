@@ -101,6 +101,7 @@ impl RecoveryPlan {
 pub fn plan_recovery(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> RecoveryPlan {
     debug_assert!(segments.is_sorted_by_key(|segment| segment.base), "the segments ascend");
     let (mut keep, mut gaps) = usable_segments(expected, segments);
+    // A gap before the first segment means that the oldest segments are lost.
     let has_lost_start = gaps.first().zip(segments.first()).is_some_and(|(gap, first)| gap.end == first.base);
     let lost_start = has_lost_start.then(|| gaps.remove(0));
     // A log must not end in a gap, so drop empty segments after one. Appends continue after the last record.
@@ -134,8 +135,10 @@ fn usable_segments(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> (usi
         // previous segment, and has no valid batch.
         let overlaps = segment.base < end && segment.torn && segment.empty;
         let missing = end.max(expected.start);
+        // Offsets are missing before this segment. After a torn write, no such gap is legitimate.
         let is_gap =
             segment.base > missing && (after_torn || !is_legitimate_gap(expected, missing, segment.base));
+        // The previous segment ends in a torn write, which matters only after the log start.
         let is_torn = after_torn && segment.base > expected.start;
         // If everything from here on was unsynced, a torn write or a gap is an effect of the crash, and ends
         // the log. Otherwise the gap is recorded as lost offsets.

@@ -61,6 +61,7 @@ impl RetentionLog<'_> {
     ///
     /// A timestamp in the future has not expired, so its segment and all later ones are retained.
     pub fn expired(&self, limits: RetentionLimits, now: Millis) -> Option<ExpiredSegments> {
+        // Segments that lie entirely below the log start are always deleted.
         let mut delete_count =
             self.segments.partition_point(|segment| segment.base <= self.log_start).max(1) - 1;
         if self.log_start == self.log_end && self.deletable(delete_count).is_some() {
@@ -102,6 +103,8 @@ impl RetentionLog<'_> {
         now: Millis,
         copied_end: Offset,
     ) -> Option<ExpiredSegments> {
+        // Retention never deletes past the high watermark, so lowering it protects the segments that are not
+        // uploaded yet.
         let high_watermark = self.high_watermark.min(copied_end.max(self.log_start));
         let copied = Self { high_watermark, ..*self }.expired(limits, now);
         let log_start = copied.map_or(self.log_start, |expired| expired.log_start);

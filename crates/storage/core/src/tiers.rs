@@ -105,11 +105,14 @@ impl ProducerTable {
     /// that the consumer skips all aborted records. The read ends at `read_end`, and the segment at
     /// `copy_end`. This table must be that segment's [`SegmentEndState::producers`].
     ///
-    /// A transaction is listed in the segment that has its abort marker, which can be a later one. That entry
-    /// may be missing if the later segment was uploaded by a replica that had replicated the log again after
-    /// a deletion. This table still shows the transaction: only segments below the last stable offset are
-    /// uploaded, and committed transactions are not recorded as open, so every transaction that is open here
-    /// was aborted. Its marker's offset is unknown, so `copy_end` is used instead.
+    /// A transaction is listed in the remote segment that has its abort marker, which can be a later one.
+    /// That entry may be missing if the replica that uploaded the later segment had restarted its log at a
+    /// higher offset after older records were deleted, because it then does not know the transactions that
+    /// began before that offset.
+    ///
+    /// This table still shows the transaction. Only segments below the last stable offset are uploaded, and
+    /// committed transactions are not recorded as open, so every transaction that is open here was aborted.
+    /// Its marker's offset is unknown, so `copy_end` is used instead.
     pub fn complete_aborted(
         &self,
         copy_end: Offset,
@@ -118,6 +121,8 @@ impl ProducerTable {
     ) {
         for (first_offset, producer_id) in self.open_before(read_end) {
             if !aborted.iter().any(|one| one.first_offset == first_offset) {
+                // The new entry stands for an unknown marker offset, so drop this producer's entries that end
+                // at or after the end of the segment.
                 aborted.retain(|one| one.producer_id != producer_id || one.last_offset < copy_end);
                 aborted.push(AbortedTransaction {
                     producer_id,

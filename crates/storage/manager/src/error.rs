@@ -186,7 +186,9 @@ impl StorageError {
         self.is_out_of_descriptors() || self.is_disk_full()
     }
 
-    /// Ignores a transient error, for a step that will be retried later.
+    /// Returns `Ok` for a transient error (a full disk, or no file descriptors), and any other error
+    /// unchanged. Steps that are optional or will be retried use it as
+    /// `.or_else(StorageError::unless_temporary)`.
     pub(crate) fn unless_temporary(self) -> Result<(), Self> {
         if self.is_temporary() { Ok(()) } else { Err(self) }
     }

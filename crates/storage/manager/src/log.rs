@@ -96,12 +96,14 @@ impl Log {
             return Ok(());
         }
         let path = self.reader.path().join(names::PARTITION_METADATA);
+        // `true`: sync the file.
         text::replace(&path, text::partition_metadata_text(topic_id).as_bytes(), true)?;
         let producers = self.reader.producers_at_start()?.unwrap_or_default();
         self.reader.set_topic_id(topic_id);
         if self.is_closed() {
             return Ok(());
         }
+        // The log start entry in the index store contains the topic id, so write it again.
         let start = LogStart::of(&self.reader.state.read(), producers);
         start.write(&self.reader)?;
         self.reader.shared.sync_store()?;

@@ -193,6 +193,9 @@ impl Store {
         // Linux reports a failed write-back only once, so a second attempt would succeed without the data.
         let already_synced =
             synced_logs.take().ok_or_else(|| StorageError::EarlierWriteFailed { path: path.clone() })?;
+        // Fall back to a synced write if RocksDB must be reopened first, or if there are no file descriptors
+        // for the direct sync. After any other error, `synced_logs` stays `None`, so that later syncs fail
+        // too.
         let synced =
             (!refuses_writes.load(Ordering::Acquire)).then(|| sync_write_ahead_logs(path, &already_synced));
         let Some(logs) = synced.filter(|it| !it.as_ref().is_err_and(StorageError::is_out_of_descriptors))

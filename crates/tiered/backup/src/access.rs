@@ -140,6 +140,7 @@ impl AccessBackup {
         };
         let mut reader = self.reader.lock().await;
         let reader = Reader::get_or_open(&mut reader, &self.config)?;
+        // The last download may already be recent enough, in which case the bucket is not read.
         if reader
             .last
             .as_ref()

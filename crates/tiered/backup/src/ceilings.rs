@@ -103,6 +103,7 @@ impl IdCeilings {
                 pause = (2 * pause).min(LONGEST_PAUSE);
             } else {
                 pause = FIRST_PAUSE;
+                // Sleep until a reservation needs a new ceiling, or until it is time to check for lost ones.
                 let lacks_one = images.until(|image| !needed(image).is_subset(&self.stored.lock()));
                 let _ = timeout(interval, lacks_one).await;
             }

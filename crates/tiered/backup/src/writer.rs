@@ -1,11 +1,11 @@
 //! The task that periodically writes this broker's share of the cluster's backup to the bucket.
 //!
-//! The backup consists of *parts* ([`BackupSection`]), each with one writer at a time. Each write of a part
-//! creates a new object, a *generation*, and the newest one is current. The task runs one *round* per backup
-//! interval, in which it confirms that this cluster still owns the bucket, lists the backup, and uploads
-//! those of these parts that have changed, in this order:
+//! The backup consists of *sections* ([`BackupSection`]), each with one writer at a time. Each write of a
+//! section creates a new object, a *generation*, and the newest one is current. The task runs one *round* per
+//! backup interval, in which it confirms that this cluster still owns the bucket, lists the backup, and
+//! uploads those of these sections that have changed, in this order:
 //!
-//! | Part | Contents |
+//! | Section | Contents |
 //! |---|---|
 //! | `Settings` | this broker's topic defaults and security settings |
 //! | `Starts` | the log start offsets of the tiered partitions that it leads or has led |
@@ -105,6 +105,7 @@ async fn run(deps: BackupDependencies) {
             // responses.
             let waiting = deps.groups.first_commits().take();
             let round = Box::pin(round(&deps, &mut state, at));
+            // The round is abandoned as soon as this broker loses its controller session.
             let outcome = match run_while(|| deps.replicas.has_session(), round).await {
                 Some(outcome) => outcome.unwrap_or_else(Outcome::Failed),
                 None => Outcome::Incomplete(
@@ -132,7 +133,7 @@ struct WriterState {
     /// Wall-clock time of the first round. An object that is newer and has this broker's leader epoch was
     /// written by this process, so it can be deleted without checking for a newer format.
     since: Millis,
-    /// The newest object of each part, with the hash of its entries.
+    /// The newest object of each section, with the hash of its entries.
     written: HashMap<BackupSection, (BackupObjectName, u64)>,
     /// Log start offsets, including those of partitions that this broker no longer leads, because their new
     /// leaders may not have written them yet. `None` until the offsets that this broker wrote before its last
@@ -146,7 +147,7 @@ struct WriterState {
     rounds: u64,
 }
 
-/// Writes the parts that have changed, and deletes their oldest generations.
+/// Writes the sections that have changed, and deletes their oldest generations.
 async fn round(deps: &BackupDependencies, state: &mut WriterState, at: Millis) -> Result<Outcome, String> {
     state.rounds += 1;
     let round = Round::begin(deps, state, at).await?;
@@ -154,7 +155,7 @@ async fn round(deps: &BackupDependencies, state: &mut WriterState, at: Millis) -
     let outcome = round.write_all(state).await;
     state.has_metadata = round.listed.newest(BackupSection::Metadata).is_some()
         || state.written.contains_key(&BackupSection::Metadata);
-    // Old objects are deleted after a failure too. Otherwise one failing part would let them pile up.
+    // Old objects are deleted after a failure too. Otherwise one failing section would let them pile up.
     let deleted = round.delete_replaced(state).await;
     let outcome = outcome?;
     deleted?;
@@ -196,10 +197,12 @@ impl<'a> Round<'a> {
         Ok(Self { deps, dir, listed, at, number: state.rounds, previously_written: state.written.clone() })
     }
 
-    /// Writes the metadata after the other parts, because it makes a new backup visible to a restore.
+    /// Writes all sections. The metadata follows the other contents, because it makes a new backup visible to
+    /// a restore.
     async fn write_all(&self, state: &mut WriterState) -> Result<Outcome, String> {
         let image = self.deps.replicas.image();
         let node = self.deps.replicas.node();
+        // Sections that belong to one broker have no leader, so they are all written with epoch 0.
         let settings = vec![block_in_place(|| contents::Settings::of(&self.deps.replicas.config())).encode()];
         state.written.insert(
             BackupSection::Settings(node),
@@ -212,6 +215,7 @@ impl<'a> Round<'a> {
 
         let outcome = self.write_positions(&image, state).await?;
 
+        // Only the leader of `__remote_log_metadata-0` writes the metadata.
         let first = led_partitions(self.deps, &image, REMOTE_METADATA_TOPIC).first().copied();
         if let Some((0, epoch)) = first {
             self.store_metadata(&image, epoch, state).await?;

@@ -138,11 +138,13 @@ impl Upload {
                 store.change("write", &name, store.write(&name, WriteTarget::Object, bytes)).await?;
             }
             self.send_part().await?;
+            // Wait until no part is in flight.
             self.wait_for_parts(0).await?;
             if let Some(open_upload) = self.open_upload.get_mut() {
                 let parts = std::mem::take(&mut self.stored).into_values().collect();
                 store.request("write", &name, open_upload.complete(&store, &name, parts)).await?;
             }
+            // The upload is complete, so `drop` must not abort it.
             self.open_upload.get_mut().take();
             store.request("check", &name, self.verify()).await
         })

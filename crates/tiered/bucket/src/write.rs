@@ -98,6 +98,7 @@ impl Store {
         for verification in [Verification::Checksum, Verification::Md5] {
             let corrupt = WriteContext { is_corrupt: true, ..prepare(&bytes, verification).await? };
             let rejection_status = match self.send(&self.test_name, target, &bytes, corrupt).await {
+                // The store has accepted corrupt bytes, so it does not enforce this checksum.
                 (Ok(_), _) => continue,
                 (Err(cause), status) if is_outage(status) => return Err(cause),
                 (Err(_), status) => status,
@@ -164,6 +165,7 @@ impl Store {
                 result = self.client.verify_crc(name, None, crc32c::crc32c(&bytes)).await.and(result);
             }
             let Err(cause) = &result else { return result };
+            // A store that enforces a checksum rejects corrupt bytes with status 400.
             let is_corrupt = status == Some(StatusCode::BAD_REQUEST) || matches!(cause, Cause::Corrupted);
             let is_costly = is_part || bytes.len() >= LARGE_BYTES;
             let is_transient = is_outage(status) || status.is_some_and(|status| status.is_server_error());

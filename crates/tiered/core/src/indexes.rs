@@ -117,6 +117,7 @@ impl Indexes {
         let digests = layout.checksums.map(|_| formats::read_digests(rest, entries.len())).transpose()?;
         let chunks = Chunks::new(segment, &entries, digests.as_deref(), chunk_bytes);
         let times = formats::read_times(times, segment)?;
+        // Returns the timestamp of the first time index entry at or after a chunk's indexed offset.
         let time_of = |indexed: Offset| {
             let at = times.partition_point(|(_, offset)| *offset < indexed);
             times.get(at).map(|(timestamp, _)| *timestamp)

@@ -215,6 +215,7 @@ impl Claims {
         let owner = &self.owner()?.identity;
         let mut intact = self.0.iter().filter_map(|(generation, claim)| Some((*generation, claim.as_ref()?)));
         let (generation, first) = intact.find(|(_, claim)| claim.identity == *owner)?;
+        // The owner was restored if its first claim has a parent.
         first.parent.and(Some(generation))
     }
 

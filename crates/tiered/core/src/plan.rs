@@ -70,6 +70,7 @@ impl CopyLag {
         let age = now.0.saturating_sub(segment.newest.0);
         let is_old = self.ms >= 0 && !(0..self.ms).contains(&age);
         let is_far = |limit| later.iter().map(|segment| segment.size).sum::<u64>() >= limit;
+        // Without a size limit, the age decides. Without either limit, the upload is not delayed.
         is_old || u64::try_from(self.bytes).map_or(self.ms < 0, is_far)
     }
 }
@@ -103,6 +104,7 @@ impl PartitionSegments {
             end = range.offsets.end.min(copied_end);
             let size = share_of(entry.size.into(), &entry.offsets, base..end);
             if segments.is_empty() {
+                // If the excess is smaller than the oldest segment, nothing expires by size.
                 excess = excess.filter(|excess| *excess >= size);
             }
             segments.push(RetentionSegment { base, size, newest: Millis(entry.max_timestamp) });
@@ -118,6 +120,7 @@ impl PartitionSegments {
         // One last segment that never expires represents all later records, so that they count toward the
         // size limit.
         segments.push(RetentionSegment { base: end, size, newest: Millis(i64::MAX) });
+        // Retention stops at the high watermark, so lowering it protects the records that are not uploaded.
         let high_watermark = end.min(log.last_stable_offset);
         let retention_log = RetentionLog { segments: &segments, log_start, log_end, high_watermark };
         retention_log.expired(limits, now).map_or(log_start, |expired| expired.log_start)
@@ -152,6 +155,8 @@ impl PartitionSegments {
     ) -> Vec<(Arc<RemoteSegment>, SegmentState)> {
         let expired = self.finished().take_while(|segment| segment.offsets.end <= log.log_start);
         let expired = expired.map(|segment| (segment, SegmentState::CopyFinished));
+        // True if all unexpired records of an unfinished upload belong to the log, and finished segments hold
+        // them too.
         let is_replaced = |segment: &RemoteSegment| {
             let mut end = segment.offsets.start.max(log.log_start);
             while end < segment.offsets.end

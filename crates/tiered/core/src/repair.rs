@@ -65,6 +65,7 @@ fn next_step<'a>(
     intact: &'a [RemoteSegment],
 ) -> PendingLeaderStep<'a> {
     let last = intact.iter().max_by_key(|segment| position(segment));
+    // The highest leader epoch that occurs in the remote segments or in the log.
     let used_epoch = last.map(position).max(log.epochs.latest()).map_or(-1, |(epoch, _)| epoch);
     // An incomplete log, one that lacks records before its end, is also replaced if the remote segments end
     // with the same record as the log, because they then hold everything that it should have.
@@ -96,6 +97,7 @@ fn segment_before<'a>(
         // The segment must reach `lost_start`, because all offsets before that had been uploaded. If their
         // objects are missing, an operator may still restore them, so they must not be declared lost.
         let fits = one.offsets.start < end && lost_start <= end && epoch <= local_epoch;
+        // Prefer a segment that reaches the local log, then the highest epoch, then the highest end.
         fits.then_some(((end == log.local_start, epoch, end), one))
     });
     ranked.max_by_key(|(rank, _)| *rank).map(|(_, one)| one)
@@ -106,8 +108,8 @@ fn position(segment: &RemoteSegment) -> (LeaderEpoch, Offset) {
     (segment.epoch_of(segment.offsets.end - 1).unwrap_or(-1), segment.offsets.end)
 }
 
-/// True if the segment has newer records than the log. As in a restore, a higher leader epoch takes
-/// precedence over a higher end offset.
+/// True if the log is behind the segment, that is, the segment has newer records. As in a restore, a higher
+/// leader epoch takes precedence over a higher end offset.
 pub fn is_behind(log: &Lineage, segment: &RemoteSegment) -> bool {
     let is_older = match log.epochs.epoch_of(log.log_end - 1) {
         Some(epoch) => (epoch, log.log_end) < position(segment),
@@ -184,6 +186,7 @@ impl PartitionSegments {
         let mut add_records = |segment: &RemoteSegment, states: &[SegmentState]| {
             let catalog_state = self.state(segment.id);
             records.extend(catalog_state.is_none().then(|| SegmentRecord::Added(segment.clone())));
+            // `None` is less than any state, so a new segment gets all `states`.
             let later = states.iter().filter(|state| Some(**state) > catalog_state);
             records.extend(later.map(|state| SegmentRecord::change(segment, *state, broker, now)));
         };
@@ -243,6 +246,8 @@ impl PartitionSegments {
         }
         let copied_end = self.copied_end(log);
         let is_unused = |objects: &SegmentObjects| {
+            // An incomplete set of objects is unused if it is marked as deleted, or if it begins before the
+            // end of the finished uploads.
             if !objects.is_complete() {
                 return objects.marked.is_some() || objects.base < copied_end;
             }

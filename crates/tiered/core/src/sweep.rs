@@ -76,6 +76,7 @@ impl DeletionMarkers {
         if are_all_known && !self.0.values().any(|at| grace.is_over(*at)) {
             return Vec::new();
         }
+        // Rebuild the cache, which drops the markers of segments whose deletion has finished.
         let previous = std::mem::take(&mut self.0);
         let mut due = Vec::new();
         for segment in segments.deleting() {
@@ -134,6 +135,7 @@ impl PartitionSegments {
     ) -> Vec<Arc<RemoteSegment>> {
         let is_outlived = |segment: &Arc<RemoteSegment>| {
             segment.offsets.end > log.log_end
+                // The segment shares no unexpired record with the log.
                 && segment.shared_end(log) <= segment.offsets.start.max(log.log_start)
                 && segment.epochs.iter().all(|(epoch, _)| *epoch < leader_epoch)
                 && segment.started < abandoned_before

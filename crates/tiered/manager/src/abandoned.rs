@@ -29,6 +29,7 @@ pub(crate) async fn keep_intact_uploads(
     obsolete: &mut Vec<Arc<RemoteSegment>>,
 ) -> Result<(), String> {
     let log = replica.lineage();
+    // Empty `obsolete` first, and put back only the segments that are known to be safe to delete.
     let planned = mem::take(obsolete).into_iter();
     let split = |all: &PartitionSegments| planned.partition(|segment| all.is_kept_if_intact(&log, segment));
     let (to_verify, others): (Vec<_>, _) = shared.metadata.with(replica.id(), split).ok_or(NOT_READY)?;

@@ -60,6 +60,7 @@ pub(crate) enum Purpose {
 /// # Errors
 /// The reason with the remedy.
 pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose) -> Result<(), String> {
+    // `Leadership::run` cancels each of the following steps as soon as the leadership ends.
     let generation = leadership.run(leadership.shared.owner.confirm()).await?;
     probe_store(leadership).await?;
     leadership.run(Box::pin(descriptions::ensure(&leadership.shared, leadership.replica.id().topic))).await?;
@@ -76,6 +77,7 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
     let mut has_manifest = false;
     if let Err(reason) = upload(leadership, source, &segment, generation, &mut has_manifest).await {
         if leadership.is_current() {
+            // Make the next upload test the object store first.
             shared.probe.require();
         }
         // Once the manifest may exist, keep the objects, because a later leader may find it and continue
@@ -93,6 +95,7 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
         SegmentRecord::change(&segment, SegmentState::CopyFinished, segment.broker, shared.clock.wall());
     leadership.run(shared.metadata.write(&[finished], &|| leadership.is_current())).await?;
     let state = shared.metadata.with(segment.partition, |segments| segments.state(segment.id));
+    // `None` means that the catalog is not ready, and `Some(None)` that it lacks the segment.
     if state != Some(Some(SegmentState::CopyFinished)) {
         // The catalog is reset and read again if its topic loses records. A segment that is missing after
         // that was not necessarily deleted, so its objects are kept.
@@ -203,6 +206,7 @@ fn read_into(
         Ok(true) => {
             Ok((log, indexes.finish(source.end.epochs.entries(), &source.end.producers, &source.end.aborted)))
         }
+        // The read was stopped early, so the bytes are not known to be valid.
         Ok(false) => Err(NO_DISK.to_owned()),
         Err(error) => Err(format!("the segment cannot be read ({error}). Check this broker's disk")),
     }

@@ -140,7 +140,9 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
     }
     let current = inputs.describe(shared, &image, topic).ok_or(crate::metadata::NOT_READY)?;
     let stored = read(&shared.bucket, id).await.map_err(|error| error.to_string())?;
+    // A corrupt description is treated like a missing one.
     let stored = stored.and_then(|stored| stored.inspect_err(|why| warn!("{why}. Rewriting it")).ok());
+    // Any leader writes a missing description, but only the first leader updates an outdated one.
     if stored.as_ref().is_none_or(|stored| inputs.is_first_leader && !stored.has_same_content(&current)) {
         shared.owner.confirm().await?;
         // Without a session with the controller, another broker may have become the first leader.

@@ -109,8 +109,10 @@ impl Driver {
         let Self { shared, tracked, queues, .. } = self;
         let mut next = now.plus(TICK_MS);
         let mut unready = 0;
+        // The time slice limits how long this loop over all partitions occupies the runtime's worker.
         TimeSlice::begin().for_each(tracked.iter_mut(), |(id, partition)| {
             let is_tiered = partition.is_hosted && partition.replica.tiering().is_some();
+            // `with` returns `None` until the partition's catalog has been read to its end.
             let is_ready = is_tiered && shared.metadata.with(*id, |_| ()).is_some();
             unready += i64::from(is_tiered && !is_ready);
             let leads = partition.replica.view().is_leader && !shared.replicas.is_self_fenced();
@@ -142,6 +144,7 @@ impl Driver {
         }
         let has_new_configs = !Arc::ptr_eq(&image.configs, &self.image.configs);
         self.tracked.values_mut().for_each(|partition| partition.is_hosted = false);
+        // These are all topics with replicas on this broker.
         for topic in self.shared.replicas.traffic().0 {
             // All replicas of a topic have the same settings.
             for replica in topic.replicas().take_while(|replica| replica.tiering().is_some()) {

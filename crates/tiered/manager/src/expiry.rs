@@ -39,6 +39,7 @@ pub(crate) fn decide<T>(
 /// and is due to continue.
 pub(crate) fn plan(shared: &JobContext, segments: &PartitionSegments, log: &LeaderLog) -> Expiry {
     let limits = shared.grace().retention(log.retention, shared.owner.restored_at());
+    // Use the earliest time that could be correct, so that a clock that is ahead cannot expire new records.
     let now = shared.clock.earliest();
     let mut expiry =
         decide(shared, segments, log.leader_epoch, |sweep| sweep.expiry(&local(log), limits, now));
@@ -69,7 +70,10 @@ pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
         if replica.expire_remote(*epoch, log_start) { Ok(obsolete) } else { Err(NO_DISK.to_owned()) }
     })?;
     obsolete.truncate(MAX_SEGMENTS);
+    // An error is returned only at the end, because the segments left in `obsolete` can still be deleted.
     let checked = leadership.run(abandoned::keep_intact_uploads(shared, replica, &mut obsolete)).await;
+    // Segments that the log start has not passed need a retirement record first, so that later leaders do not
+    // infer a higher log start from their deletion.
     let mut retired = retirements(&obsolete, replica.view().log_start, shared.clock.wall());
     retired.retain(|record| !shared.metadata.has(record));
     leadership.run(shared.metadata.write(&retired, &|| leadership.is_current())).await?;

@@ -144,6 +144,8 @@ impl PartitionCatalog {
             SegmentRecord::Added(segment) => segments.state(segment.id).is_some(),
             SegmentRecord::Changed(change) => {
                 !self.unconfirmed.contains(&change.id)
+                    // The catalog forgets a segment when its deletion finishes, so an unknown one is past all
+                    // states.
                     && segments.state(change.id).is_none_or(|state| state >= change.state)
             }
         }

@@ -27,6 +27,7 @@ pub(crate) async fn run(shared: &JobContext) {
     // The monotonic time of each partition's last failure.
     let mut failed = HashMap::<TopicPartitionId, Millis>::new();
     loop {
+        // The timeout lets old failures and verifications expire even if no request arrives.
         let _ = timeout(millis(VALID_MS), offloads.has_work.notified()).await;
         let requested = mem::take(&mut *offloads.requested.lock());
         let checks: Vec<BoxFuture<'_, _>> = requested

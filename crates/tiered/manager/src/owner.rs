@@ -133,6 +133,7 @@ impl Owner {
     /// # Errors
     /// As [`confirm`](Self::confirm).
     pub fn confirm_claim(&self) -> BoxFuture<'_, Result<Generation, String>> {
+        // Accept the first round that confirms the ownership, whatever it knows about clones.
         Box::pin(async { Ok(self.next_ownership(|_| true).await?.generation) })
     }
 
@@ -169,6 +170,8 @@ impl Owner {
         }
         match last.restored_at {
             Some(at) => !grace.is_over(at),
+            // Whether there was a restore is unknown until the first heartbeat. A cluster without
+            // `__remote_log_metadata` was not restored.
             None => last.store_now.is_none() && self.identity().is_some(),
         }
     }

@@ -299,6 +299,7 @@ impl RemoteLogs for Reader {
         reserve_memory: &mut ottla_records::ReserveMemory<'_>,
     ) -> Poll<Result<Option<TimestampAndOffset>, ErrorCode>> {
         let key = (replica.id(), latest_epoch(log), timestamp);
+        // A search that had to wait for a download resumes at the offset that it had reached.
         let reached = self.with_caches(|caches, now| caches.searches.get(key, now).copied());
         let mut from = reached.unwrap_or(0).max(log.log_start);
         let result = self.search(replica.id(), log, timestamp, &mut from, reserve_memory);

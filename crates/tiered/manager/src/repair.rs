@@ -31,6 +31,7 @@ async fn inventory(
     for objects in listed.iter().filter(|objects| objects.is_complete()) {
         complete.insert(objects.id);
         let is_discarded = || catalog.get(objects.id).is_some_and(|(segment, _)| segment.is_discarded());
+        // This is true for a segment that the catalog lacks (`None`), and for an unfinished upload.
         if catalog.state(objects.id) < Some(SegmentState::CopyFinished) && !is_discarded() {
             chosen.push(objects.clone());
         }

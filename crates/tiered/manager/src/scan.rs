@@ -75,6 +75,7 @@ pub fn read<'a>(
     Box::pin(async move {
         let get_manifest = |at: usize| async move {
             let objects = &chosen[at];
+            // Skip a segment whose manifest was not in the listing.
             objects.manifest?;
             Some((objects, get(bucket, &objects.names().manifest, MAX_MANIFEST_BYTES).await))
         };
@@ -115,6 +116,7 @@ pub fn chain(
         RecoveredLog::sort(&mut segments);
         let newest_epoch = segments.last().and_then(|last| last.epochs.last()).map_or(0, |(epoch, _)| *epoch);
         let mut problems = Vec::new();
+        // Drop the newest segments until one has intact indexes.
         let mut chain = loop {
             let Some(last) = segments.last() else {
                 break RecoveredLog::new(segments, &[], Default::default(), remote);

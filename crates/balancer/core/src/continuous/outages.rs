@@ -91,6 +91,8 @@ impl ObservedOutages {
             for id in ids {
                 let first = before.get(&(kind, id)).copied().unwrap_or(now);
                 self.0.insert((kind, id), first);
+                // The outage is measured in two ways: `seen_ms` by this balancer's own observation, and
+                // `stored_ms` from the stored start time, which only counts after `OWN_INTERVALS`.
                 let seen_ms = now.since(first);
                 let stored = outages.start(kind, id);
                 let start = stored.unwrap_or(outages.wall.0.saturating_sub(seen_ms));

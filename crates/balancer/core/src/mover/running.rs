@@ -209,6 +209,8 @@ impl RunningMove {
             return MoveStatus::Runs;
         };
         let is_new = |id: &NodeId| partition.adding.contains(id);
+        // A running broker may not have created the log of a new replica yet, so that replica does not count
+        // as lost during `CREATION_MS`.
         let may_appear =
             |id: &NodeId| is_new(id) && cluster.is_running(*id) && now < self.targeted_at.plus(CREATION_MS);
         let is_stuck =
@@ -270,6 +272,8 @@ impl RunningMove {
             in_sync().filter(|it| cluster.is_running(it.broker) && !partition.adding.contains(&it.broker));
         let lost = in_sync().filter(|it| partition.adding.contains(&it.broker)).count();
         let stay = stay.count();
+        // The replicas that stay must satisfy `min.insync.replicas`, capped at the size of the target and at
+        // the current number of in-sync replicas. At least one must stay.
         stay >= topic.min_in_sync.min(partition.target().count()).min(stay + lost).max(1)
     }
 

@@ -17,7 +17,8 @@ use ottla_types::NodeId;
 
 use crate::{Cluster, Dir, Goals, Move};
 
-/// Number of moves of empty partitions that together take the slot of one move with data.
+/// Weight of one slot, and of a move that copies data. A move of an empty partition has the weight 1, so this
+/// many of them share a slot.
 const EMPTY_PER_MOVE: usize = 16;
 /// Maximum number of concurrent moves that only change the leader. Further ones wait.
 const LEADER_CHANGES: usize = 250;
@@ -77,6 +78,7 @@ impl<'a> Slots<'a> {
         let Some(partition) = planned.find(self.cluster) else { return false };
         let weights = if is_urgent { &self.urgent } else { &self.weights };
         let healthy_replicas = self.cluster.healthy_replicas(partition);
+        // One slot is kept free on a broker where a partition with fewer healthy replicas is waiting.
         let claimed = |id| {
             if self.claims.get(&id).is_some_and(|of| *of < healthy_replicas) { EMPTY_PER_MOVE } else { 0 }
         };
@@ -91,6 +93,7 @@ impl<'a> Slots<'a> {
         }
         let has_room = |id| {
             self.destination(planned, id).is_some_and(|dir| {
+                // The directory needs space for this partition and for what running moves have yet to copy.
                 let bytes = self.incoming.get(&(id, &dir.path)).unwrap_or(&0).saturating_add(partition.bytes);
                 let room = u64::try_from(dir.bytes_below_limit(self.goals.disk_limit_percent));
                 !dir.cordoned && !dir.offline && (bytes == 0 || room.is_ok_and(|room| bytes <= room))
@@ -118,6 +121,8 @@ impl<'a> Slots<'a> {
             }
         }
         for id in receivers(planned) {
+            // The bytes that have already arrived: in the future log for a move between log directories, and
+            // otherwise in the replica's log.
             let copied = partition.replica(id).map_or(0, |it| it.future.map_or(it.bytes, |future| future.1));
             if let Some(dir) = self.destination(planned, id) {
                 let incoming = self.incoming.entry((id, &dir.path)).or_default();
@@ -142,7 +147,7 @@ impl<'a> Slots<'a> {
     }
 }
 
-/// Returns the weight of a move. A full slot has the weight [`EMPTY_PER_MOVE`].
+/// Returns the weight of a move: 1 for an empty partition, and otherwise a full slot.
 fn weight(planned: &Move) -> usize {
     if planned.bytes == 0 { 1 } else { EMPTY_PER_MOVE }
 }

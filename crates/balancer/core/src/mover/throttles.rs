@@ -54,7 +54,8 @@ impl Mover {
                 None if copying.contains(&broker.id) => {}
                 None => {
                     self.rates.remove(&broker.id);
-                    // The broker takes part in no move, so the balancer's rates are deleted.
+                    // The broker takes part in no move, so the balancer's rates are deleted (`true` allows
+                    // changing rates that are already set).
                     set_rates(broker, None, true, &mut changes);
                 }
             }
@@ -73,6 +74,7 @@ impl Mover {
         };
         let kept = self.rates.get(&broker.id).filter(is_near).copied();
         self.rates.insert(broker.id, kept.unwrap_or(new_rate));
+        // Rates that the broker already has are overwritten only if this mover has chosen a new value.
         set_rates(broker, kept.unwrap_or(new_rate), kept.is_none(), changes);
     }
 }

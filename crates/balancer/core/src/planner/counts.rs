@@ -118,6 +118,7 @@ pub(super) fn even_topics(model: &mut Model<'_>) {
         }
         // Spreading starts above `slack`, but continues to a lower limit so that it is not soon needed again.
         let slack = TOPIC_SLACK.max(model.siblings(slots.start).len() + 1);
+        // Each call makes one pass over all pairs of brokers.
         if spread_topic(model, topic, slack) {
             while spread_topic(model, topic, slack - 2) {}
         }
@@ -127,6 +128,7 @@ pub(super) fn even_topics(model: &mut Model<'_>) {
 /// Moves replicas of a topic between brokers whose counts differ by more than `slack` plus 25%. Returns true
 /// if any moved.
 fn spread_topic(model: &mut Model<'_>, topic: usize, slack: usize) -> bool {
+    // The number of the topic's replicas on a broker.
     let count = |model: &Model<'_>, node| model.topic_counts(topic, node)[0];
     // The tolerance is doubled across racks, because racks of different sizes force their brokers to hold
     // different shares of a topic.

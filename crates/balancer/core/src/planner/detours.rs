@@ -61,6 +61,8 @@ pub(super) fn remove(model: &mut Model<'_>) {
         let mut costs: Vec<Vec<_>> = open.iter().map(|&from| row(from)).collect();
         while let Some(cycle) = negative_cycle(&costs, &mut work) {
             let pairs: Vec<_> = cycle.iter().map(|&(from, to)| (open[from], open[to])).collect();
+            // The same cycle is reused for as long as it saves copies. The costs of its edges are then
+            // recomputed.
             while graph.move_along(model, &pairs) {}
             let mut changed = false;
             for &(from, to) in &cycle {
@@ -102,6 +104,8 @@ impl Graph {
         }
         let is_valid = |slot: usize| model.slots[slot].node == from && model.allows(slot, to);
         let priced = |slot: usize| (model.cost(slot, to), Some(slot));
+        // Three kinds of edges can be cheap: a slot returns to a broker that had its partition, the two
+        // brokers swap their counts without a move (see `Edge`), or a copy goes to another broker.
         let returning = self.returns.get_mut(&(from, to)).and_then(|slots| {
             while slots.pop_if(|slot| !is_valid(*slot)).is_some() {}
             slots.last().copied()
@@ -122,6 +126,8 @@ impl Graph {
     fn move_along(&mut self, model: &mut Model<'_>, cycle: &[(usize, usize)]) -> bool {
         let edges: Option<Vec<_>> = cycle.iter().map(|&(from, to)| self.edge(model, from, to)).collect();
         let Some(edges) = edges else { return false };
+        // The cycle is applied only if its slots belong to different partitions and its total cost is
+        // negative.
         let mut partitions = BTreeSet::new();
         let distinct =
             edges.iter().filter_map(|edge| edge.1).all(|slot| partitions.insert(model.slots[slot].partition));

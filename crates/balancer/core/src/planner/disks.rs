@@ -83,6 +83,7 @@ impl Model<'_> {
         // `to` is a broker if it is an index of `nodes`, and otherwise a single log directory.
         let dirs = self.nodes.get(to).map_or(to..to + 1, |node| node.dirs.clone());
         let node = self.bins[to].node;
+        // A broker with an offline log directory accepts a replica from another broker only as a last resort.
         let takes =
             !self.nodes[node].degraded || fill == FillLimit::LastResort || self.slots[slot].node == node;
         dirs.filter(move |&dir| takes && self.bins[dir].open && self.disk(Some(dir)).is_some_and(has_room))

@@ -23,6 +23,8 @@ pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &FactorChange, with
         return unchanged;
     };
     let topic = &cluster.topics[at];
+    // A moving partition is resized only if its reassignment is blocked, and it already has enough healthy
+    // replicas for the lower factor.
     let differs = |one: &&Partition| match one.is_moving() {
         true => {
             cluster.is_blocked(one)
@@ -55,6 +57,8 @@ pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &FactorChange, with
     }
     let mut placed: BTreeMap<_, _> =
         moves.into_iter().filter(|one| one.topic_id == topic.id).map(|one| (one.index, one)).collect();
+    // The model's moves start from the resized copy, so `from` is reset to the real replicas. A partition
+    // that only loses replicas may have no move in the model.
     let moves = resized.topics[at].partitions.iter().filter_map(|new| {
         let from = changed.get(&new.index)?.brokers().collect();
         let one = placed.remove(&new.index).unwrap_or_else(|| Move::of(topic, new));

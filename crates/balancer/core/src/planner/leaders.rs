@@ -99,6 +99,8 @@ impl Leaders<'_, '_> {
             let slots = slots.filter(|&slot| !leads || model.home(slot, to).is_none_or(|home| home.in_sync));
             slots.map(|slot| self.scale.candidate(model, slot, to)).collect::<Vec<_>>()
         };
+        // `outs` are the leader replicas (`true`) that can leave `from`, and `backs` are the follower
+        // replicas (`false`) that can move there in exchange.
         let mut outs = offers(from, to, true);
         let mut backs = offers(to, from, false);
         backs.extend((model.bins[from].count > model.bins[to].count).then_some(SwapCandidate::NOTHING));
@@ -106,6 +108,7 @@ impl Leaders<'_, '_> {
             offers.sort_by_key(|offer| (offer.cost, offer.slot.map(|slot| model.partition_of(slot).bytes)));
         }
         let gap = self.scale.gap(model, from, to);
+        // Both lists are sorted by cost and size, so the search begins with the pairs that copy least.
         let swap = outs.iter().find_map(|out| {
             let back = backs
                 .iter()

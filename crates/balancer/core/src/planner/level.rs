@@ -35,6 +35,7 @@ pub(super) fn level(units: &mut impl Units, bins: &[usize]) {
             }
         }
         if !lowest.is_some_and(|to| units.shift(from, to)) {
+            // No direct shift was possible, so a path through other bins is tried.
             let settled = augment(units, &active, from);
             active.retain(|bin| !settled.contains(bin));
         }

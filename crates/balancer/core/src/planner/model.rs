@@ -226,10 +226,13 @@ impl<'a> Model<'a> {
             let Node { running, closed, ref dirs, .. } = self.nodes[node];
             let leads = replica.broker == partition.leader;
             leader_slot = leader_slot.or((leads && running).then_some(self.slots.len()));
+            // A replica that is moving between log directories counts as being in its destination.
             let dir = replica.future.map(|(dir, _)| dir).or(replica.dir).and_then(|at| dirs.clone().nth(at));
             let lost = cluster.is_lost(goals, partition, replica);
             let home =
                 OriginalReplica { node, dir, bytes: replica.bytes, in_sync: replica.in_sync || leads, lost };
+            // A replica that must leave its broker may move if its partition is in scope. Any other replica
+            // may move only if its broker is running and the plan pursues all goals.
             let movable = ((closed || lost) && in_scope) || (running && self.all_goals);
             self.slots.push(Slot { partition: partition_index, node, dir, movable, home });
         }

@@ -90,6 +90,7 @@ fn move_of(model: &Model<'_>, state: &PartitionState<'_>) -> Option<Move> {
     let dirs = copies.iter().filter_map(|&slot| {
         let node = &model.nodes[model.slots[slot].node];
         let (dir, _) = model.bins[model.slots[slot].dir?].dir?;
+        // A new replica on a broker with a single log directory needs no explicit destination.
         (node.dirs.len() > 1 || from.contains(&node.id)).then(|| (node.id, dir.path.clone()))
     });
     Some(Move {
@@ -127,6 +128,7 @@ fn problems(model: &Model<'_>) -> Vec<Problem> {
         model.partitions.iter().filter(|state| state.slots.clone().any(|slot| must_leave(model, slot)))
     {
         let slots = &model.slots[state.slots.clone()];
+        // Each closed slot needs its own open broker that does not have the partition yet.
         let others = model.open.iter().filter(|&&node| slots.iter().all(|slot| slot.node != node));
         let closed = state.slots.clone().filter(|&slot| model.is_closed(slot)).count();
         if state.leader_slot.is_none() {

@@ -79,6 +79,7 @@ fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
         if model.all_goals || slots.iter().any(|&slot| !model.slots[slot].home.lost) {
             return;
         }
+        // Slots go first if their own rack has one of the brokers that can take a replica.
         slots.sort_by_key(|&slot| !racks.contains(&model.rack(slot)));
     }
     for slot in slots {
@@ -94,6 +95,8 @@ pub(super) fn spread_over_racks(model: &mut Model<'_>) {
     let racks: BTreeSet<_> = model.open.iter().map(|&node| model.nodes[node].rack).collect();
     for partition in 0..model.partitions.len() {
         loop {
+            // Finds a destination for each slot that shares its rack. The slot in the most crowded rack moves
+            // first, with ties going to a slot that is copied anyway, and then to the fullest broker.
             let steps = model.partitions[partition].slots.clone().filter_map(|slot| {
                 let Slot { node, movable, .. } = model.slots[slot];
                 let others = model.others_in_rack(slot, model.rack(slot));
@@ -124,6 +127,7 @@ pub(super) fn relieve_disks(model: &mut Model<'_>) {
             // The largest replica that frees no more than needed, or else the smallest.
             let Some(&next) = slots.range(..(excess + 1, 0)).next_back().or(slots.first()) else { break };
             slots.remove(&next);
+            // The destination's margin may be used up only while this disk is still above its limit.
             if !move_off_disk(model, next.1, FillLimit::ToMargin) && model.disks[disk].excess() > 0 {
                 move_off_disk(model, next.1, FillLimit::ToLimit);
             }

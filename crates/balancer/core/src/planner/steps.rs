@@ -106,6 +106,7 @@ impl<'a> Model<'a> {
 
     /// True if a bin has space for a slot, and its broker has no other replica of the partition.
     pub(super) fn accepts(&self, slot: usize, to: usize, fill: FillLimit) -> bool {
+        // A broker on which the partition has lost a replica counts as still having it.
         let is_there = |one: &Slot| one.node == to || (one.home.lost && one.home.node == to);
         (to >= self.nodes.len() || !self.siblings(slot).iter().any(is_there))
             && self.dirs_with_room(slot, to, fill).next().is_some()
@@ -165,6 +166,8 @@ impl<'a> Model<'a> {
     pub(super) fn relocate(&mut self, slot: usize, to: usize, fill: FillLimit, reason: Reason) -> bool {
         let partition = self.slots[slot].partition;
         let node = self.bins[to].node;
+        // `None` if the partition had no replica on this broker, and `Some(None)` if it had one in an unknown
+        // log directory.
         let former = self.home(slot, node).map(|home| home.dir);
         let best = |fill| {
             let key = |&dir: &usize| {
@@ -295,6 +298,7 @@ impl<'a> Model<'a> {
         let slots = self.partition_of(slot).slots.clone();
         for other in slots.clone() {
             let rack = self.rack(other);
+            // Each rack is counted only once, at the partition's first slot in it.
             if (slots.start..other).all(|earlier| self.rack(earlier) != rack) && !self.keeps_racks(slot, rack)
             {
                 let barred = &mut self.nodes[node].barred[rack];

@@ -86,6 +86,8 @@ impl Scale {
             cost: model.cost(slot, to),
             weight: [0, 1].map(|kind| partition.weight[kind] / self.0[kind]),
             topic: Some(partition.topic),
+            // The topic stays balanced if the slot remains on its broker, if it goes to a broker with fewer
+            // of the topic's replicas, or if both brokers end up near the mean.
             keeps_topic: from == onto || here > there || (here >= mean && there <= mean + 1),
         }
     }
@@ -166,6 +168,8 @@ fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
         let gap = scale.gap(model, from, to);
         let Some((_, reason)) = excess(model, gap) else { break };
         let min_gain = MIN_GAIN + drift(model, gap);
+        // A bin with more replicas may also give one away without getting one back. `at` is an index into
+        // `light`, or `None` for that case.
         let nothing =
             (model.bins[from].count > model.bins[to].count).then_some((None, &SwapCandidate::NOTHING));
         let backs = light.iter().enumerate().take(COMPARED).map(|(at, back)| (Some(at), back)).chain(nothing);

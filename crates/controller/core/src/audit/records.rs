@@ -102,6 +102,7 @@ fn registration(image: &Image, change: &BrokerRegistrationChangeRecord, changes:
     // Iterate over the broker's registered directories, because a heartbeat can list any number of others.
     for dir in &broker.log_dirs {
         let mut add = |event| changes.add(event, format_args!("{} of broker {id}", show_id(*dir)));
+        // The record lists the directories that are still online, or none if they are unchanged.
         if !change.log_dirs.is_empty() && !change.log_dirs.contains(dir) {
             add(Event::DirFailed);
         }

@@ -108,6 +108,7 @@ impl DecisionBuilder<'_, '_> {
         self.check_dirs(request)?;
         check_features(self.image(), request).map_err(|error| error.code)?;
         if same_process.is_none() {
+            // The previous process shut down cleanly if the request names its broker epoch (KIP-966).
             let previous = existing.as_ref().map(|old| old.epoch);
             self.remove_old_process(request, previous == Some(request.previous_broker_epoch));
         }

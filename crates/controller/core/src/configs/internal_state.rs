@@ -84,6 +84,7 @@ pub(super) fn decide(
         if value.is_some() && key.starts_with(restored::PREFIX) {
             return Err(invalid_request("The state of a restore can only be deleted."));
         }
+        // A deletion that expects `ANY` treats `key` as a prefix. Any other write must name the stored value.
         if value.is_none() && *expected == ANY {
             for key in keys_with(stored, key) {
                 records.push(entry(state, resource, key, None)?);

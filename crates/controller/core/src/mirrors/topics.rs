@@ -93,6 +93,8 @@ impl DecisionBuilder<'_, '_> {
                 )));
             }
         }
+        // The partitions that were just created or added have the leader epoch 0, so their records are
+        // patched.
         for entry in &mut self.records {
             if let MetadataEntry::Record(MetadataRecord::Partition(new), _) = entry {
                 new.leader_epoch = epoch;
@@ -242,6 +244,7 @@ impl DecisionBuilder<'_, '_> {
             })?;
             self.raise_all_epochs(&topic, epoch);
         }
+        // `extract_if` has left only the topics whose cutover has not begun.
         if mirror_topics.is_empty() {
             self.set_stopped(mirror, true)?;
         }

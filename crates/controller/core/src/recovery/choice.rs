@@ -79,6 +79,7 @@ impl<'a> Candidates<'a> {
     /// best open log has.
     pub(super) fn unclean_winner(&self) -> Option<NodeId> {
         let open = most_complete(self.reports())?;
+        // The number of offsets that salvaging a closed log would keep.
         let kept = |log: &LogReport| match log.loss {
             Some(LogLoss::Closed { end, missing }) => end.saturating_sub(missing),
             _ => 0,
@@ -125,6 +126,7 @@ impl<'a> Candidates<'a> {
             (None, Some(LogLoss::Start { .. })) => log.start < longest.start,
             _ => false,
         };
+        // If the winner does not contain all the other extensions, two logs have diverged.
         let is_unrivaled = longer.into_iter().all(|(_, log)| longest.contains(log));
         (is_unrivaled && !members.into_iter().any(has_more)).then_some(node)
     }
@@ -149,6 +151,7 @@ impl<'a> Candidates<'a> {
 fn most_complete<'a>(candidates: impl Iterator<Item = Candidate<'a>> + Clone) -> Option<Candidate<'a>> {
     let start = candidates.clone().map(|(_, log)| log.start).max()?;
     let lost = |log: &LogReport| log.loss.map(|loss| (loss.is_closed(), log.start));
+    // `start` is the highest log start offset, so the logs that end before it rank last.
     candidates.min_by_key(|(_, log)| (Reverse((log.end >= start, log.last_epoch(), log.end)), lost(log)))
 }
 

@@ -134,6 +134,7 @@ impl DecisionBuilder<'_, '_> {
                 ..record
             }));
         }
+        // Fails if the client has used up its quota for creating partitions (KIP-599).
         self.charge(count)?;
         let result = CreatableTopicResult::default()
             .with_error_message(None)
@@ -192,6 +193,7 @@ impl DecisionBuilder<'_, '_> {
                 broker.id
             ));
         }
+        // The new epoch must exceed the one that was recorded when the topic was deleted, if any.
         let last = self.image().removed_topics.get(id).unwrap_or(0);
         if epoch <= last || epoch > MAX_FIRST_EPOCH {
             return refuse(format!("The epoch {epoch} must be above {last}, and at most {MAX_FIRST_EPOCH}."));

@@ -30,6 +30,8 @@ fn refuse_if_protected(topic: &str, reason: &str) -> Result<(), ApiError> {
 /// Any `retention.ms` is accepted for `__remote_log_metadata`, because a Kafka broker creates that topic with
 /// the retention from its configuration file, and its tiered storage would never start if that were refused.
 pub(super) fn check_initial_configs(topic: &str, values: &ConfigValues) -> Result<(), ApiError> {
+    // `accepted` is passed as the previous config, so that its entries count as unchanged and are not
+    // checked.
     let mut accepted = values.clone();
     accepted.retain(|key, _| topic == REMOTE_METADATA_TOPIC && **key == *"retention.ms");
     check_fixed_configs(topic, &accepted, values)

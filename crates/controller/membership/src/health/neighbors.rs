@@ -126,6 +126,7 @@ async fn keep_connected(mut watched: WatchedBroker, at: Endpoint, peers: PeerOpt
             // No process is listening, or the process is exiting.
             Err(e) if matches!(e.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) => {
                 health.mark_missing(process);
+                // A refusal proves that the process has ended only if it follows an orderly close.
                 health.update(process, |it| it.has_ended |= has_closed);
             }
             Err(e) => debug!("Broker {id} cannot be reached: {e}"),

@@ -72,7 +72,8 @@ impl PeerHealth {
         ProbedConnection { health: self.clone(), process, state }
     }
 
-    /// Returns the connections whose probes a response must wait for, if it `names` these brokers.
+    /// Returns the connections whose probes a response must wait for. `names` returns true for the brokers in
+    /// the response.
     pub(super) fn probe_states(&self, mut names: impl FnMut(NodeId) -> bool) -> Vec<Arc<ProbeState>> {
         let table = self.table.lock();
         let states = table.iter().filter_map(|((id, _), health)| Some((*id, health.probes.as_ref()?)));
@@ -123,6 +124,7 @@ impl ProbedConnection {
     pub async fn wait_until_needed(&self) {
         loop {
             let mut send = false;
+            // Count the probe as sent. The closure returns `false` so that waiting requests are not woken.
             self.state.counters.send_if_modified(|count| {
                 send = count.send_wanted();
                 false
@@ -149,7 +151,8 @@ impl ProbedConnection {
 impl Drop for ProbedConnection {
     fn drop(&mut self) {
         self.record_timeout();
-        // A connection to the broker's new address may have replaced this one.
+        // Unregister the probe state only if it is still this connection's, because a connection to the
+        // broker's new address may have replaced it.
         self.health.update(self.process, |it| _ = it.probes.take_if(|state| Arc::ptr_eq(state, &self.state)));
     }
 }

@@ -45,6 +45,7 @@ impl VerifiedBatches {
             let batch = batch.map_err(|error| corrupt(read.end.next, &error))?;
             let header = &batch.header;
             if header.next_offset() > read.end.next {
+                // Offsets are missing if the batch begins too late, or if it has fewer records than offsets.
                 read.has_gap |=
                     header.base_offset > read.end.next || header.records_count <= header.last_offset_delta;
                 read.end = ReadPosition { next: header.next_offset(), epoch: header.partition_leader_epoch };

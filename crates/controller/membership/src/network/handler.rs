@@ -31,6 +31,7 @@ impl NetworkWatch {
                 let requests =
                     controllers.iter().map(|controller| timeout(VIEW_TIMEOUT, self.ask_view(controller)));
                 let responses = join_all(requests).await;
+                // Leave out each controller whose request timed out, failed or was refused.
                 views.extend(responses.into_iter().filter_map(|response| Some(response.ok()?.ok()??.0)));
             }
             OttlaNetworkResponse::default().with_views(serde_json::to_vec(&views).unwrap_or_default().into())

@@ -70,7 +70,8 @@ impl NetworkWatch {
     pub(super) fn witnesses(&self, controller: &ActiveController) -> Vec<Witness> {
         let config = &self.context.config;
         let mut nodes = self.other_controllers();
-        // Controllers do not register before metadata version 3.7.
+        // If no other controller is known, use the active one. This happens before metadata version 3.7, in
+        // which controllers do not register.
         let leader = controller.access().leader.borrow().clone();
         if let Some(at) = leader
             && nodes.is_empty()
@@ -83,6 +84,8 @@ impl NetworkWatch {
         }
         let image = self.context.image.get();
         let ids = || image.alive_brokers().filter(|it| !it.in_controlled_shutdown).map(|it| it.id);
+        // Start with the next higher broker id and wrap around. Skip nodes that are already witnesses as
+        // controllers.
         let ring = ids().filter(|id| *id > config.node_id).chain(ids().filter(|id| *id < config.node_id));
         let new = ring.filter(|id| nodes.iter().all(|known| known.id.node() != *id));
         let chosen: Vec<_> = new.take(MAX_BROKERS).collect();

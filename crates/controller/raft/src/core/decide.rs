@@ -75,6 +75,7 @@ impl<M: StateMachine> Core<M> {
             // arrive at the same state as the other members.
             records.insert(0, (self.codec.stamp)(epoch_of(self.raw.raft.term), wall));
             if index < last {
+                // The range is inclusive because it covers the synthetic record too.
                 let records = records.drain(..=count).collect();
                 self.machine.accept(Decision { records, responses: Vec::new() });
             }

@@ -87,6 +87,7 @@ impl<M: StateMachine> Core<M> {
     /// committed entry cannot be refused any more.
     fn check_append(&self, message: &Message) -> ValidationResult {
         self.check_leader(message)?;
+        // Term 0 stands for the position before the first entry, which cannot lie beyond this member's log.
         let before_the_log = message.log_term == 0 && message.index > self.last_index();
         ensure(!before_the_log && message.log_term <= message.term, "previous entry has no valid term")?;
         let mut before = (message.index, message.log_term);
@@ -144,6 +145,7 @@ impl<M: StateMachine> Core<M> {
             Ok::<_, crate::RaftError>(id)
         };
         let id = read().map_err(|error| error.to_string())?;
+        // Installing a snapshot with a newer raft index must not move the end of the metadata log backward.
         let behind = metadata.index > self.raw.raft.raft_log.committed && id.end_offset < self.log.end();
         ensure(id.end_offset >= 0 && !behind, "snapshot ends before this member's log")
     }

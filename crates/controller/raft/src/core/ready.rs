@@ -87,6 +87,7 @@ impl<M: StateMachine> Core<M> {
                 stamped.push(batch.stamp(offset, epoch));
                 offset = stamped.last().expect("just pushed").header.next_offset();
             }
+            // Every entry type other than 0 (normal) is a membership change.
             if !entry.data.is_empty() && entry.entry_type != 0 {
                 self.reconfigure(entry)?;
             }

@@ -179,6 +179,8 @@ impl<M: StateMachine> Core<M> {
             voters: message.get_snapshot().get_metadata().get_conf_state().voters.clone(),
             is_final: !message.reject && message.term >= raft.term,
         };
+        // Only a member's first report can affect the term and the vote. A report with term 0 or an outdated
+        // term affects neither.
         if !rejoining.reports.record(message.from, report) || message.term < raft.term.max(1) {
             return;
         }

@@ -60,6 +60,8 @@ impl<M: StateMachine> Core<M> {
         let is_gone =
             self.contacts.get(&old).is_none_or(|contact| self.timers.awake.since(contact.at) > timeout_ms);
         let learners = self.conf().learners.iter().filter(|id| is_gone && node_of(**id) == Some(voter.id));
+        // The candidates are the node's learners, if the voter has gone silent, and then the voter's own raft
+        // id, which a former static voter keeps with a new directory.
         learners.chain([&old]).find_map(|new| {
             let peer = self.voter_changes.peer(*new)?;
             let differs = *new != old || peer.directory_id != voter.directory_id;

@@ -82,6 +82,7 @@ impl<M: StateMachine> Core<M> {
             self.log.sync()?;
             self.raw.mut_store().compact(compaction_point)?;
         }
+        // Free the snapshot for followers once it is more than `max_entries` entries old.
         if self.raw.store().has_snapshot()
             && self.applied.0 > self.snapshots.offered + self.options.max_entries
         {

@@ -256,6 +256,7 @@ impl<M: StateMachine> Core<M> {
         }
         let wait =
             i64::try_from(EARLY_CAMPAIGN_MS + (ctx.rng)() % (2 * EARLY_CAMPAIGN_MS)).expect("a short time");
+        // Schedule another attempt in case this one fails, unless it was the last.
         self.timers.early_campaign = (tries > 1).then(|| (ctx.now.plus(wait), tries - 1));
     }
 }

@@ -176,6 +176,7 @@ impl<M: StateMachine> Core<M> {
                 self.begin_upgrade(*version, *validate_only, ctx)?
             }
         };
+        // Without a stage there is no entry to wait for, so the request succeeds immediately.
         let Some(stage) = stage else {
             self.voter_changes.responses.extend(token.map(|token| (token, Ok(()))));
             return Ok(());
@@ -496,6 +497,7 @@ impl<M: StateMachine> Core<M> {
             return;
         }
         let key = (peer.id, peer.directory_id);
+        // Remember the reported raft id. Both maps ignore new nodes once they have reached their size limit.
         if let Some(reported) = reported
             && (self.voter_changes.raft_ids.len() < 4 * MAX_LEARNERS
                 || self.voter_changes.raft_ids.contains_key(&key))
@@ -510,6 +512,8 @@ impl<M: StateMachine> Core<M> {
             self.voter_changes.peers.insert(raft_id, peer.clone());
             self.voter_changes.addresses_changed = true;
         }
+        // The rest adds an unknown node as a learner. Only the active leader of a dynamic quorum does that,
+        // and only while no other change is in progress.
         let busy = self.voter_changes.pending.is_some() || self.raw.raft.has_pending_conf();
         if !self.machine.is_active() || self.quorum.kraft_version == 0 || busy || self.is_resigning {
             return;

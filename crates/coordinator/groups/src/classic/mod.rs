@@ -253,6 +253,7 @@ impl ClassicGroup {
 
     /// Adds a member. The first member becomes the leader.
     fn insert(&mut self, member: Member) {
+        // Count the member as a supporter of each of its protocols.
         self.update_protocol_support(&member.protocols, true);
         self.joining += usize::from(member.join.is_some());
         self.pending_member_ids.remove(&member.id);
@@ -268,6 +269,7 @@ impl ClassicGroup {
         self.pending_member_ids.remove(member_id);
         self.pending_syncs.remove(member_id);
         let member = self.members.remove(member_id)?;
+        // Stop counting the member as a supporter of its protocols.
         self.update_protocol_support(&member.protocols, false);
         self.joining -= usize::from(member.join.is_some());
         if let Some(instance_id) = &member.instance_id

@@ -27,6 +27,8 @@ impl ConsumerHeartbeat {
     pub(crate) fn check(&self, config: &GroupsConfig) -> Result<(), ApiError> {
         let joins = self.member.joins();
         let epoch = self.member.member_epoch;
+        // The argument says whether a member id is required. Version 0 requires one only from a member that
+        // has an epoch or is leaving.
         self.member.check(!self.may_lack_member_id || epoch > 0 || epoch == LEAVE_EPOCH)?;
         let invalid = |message| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         if joins && !self.owned.as_ref().is_some_and(BTreeSet::is_empty) {
@@ -96,6 +98,7 @@ impl ConsumerGroup {
         self.assign(context);
         let id = &heartbeat.member.member_id;
         let changed = self.reconcile(context, id, heartbeat.owned.as_ref(), resubscribed);
+        // Send the assignment only if it has changed, or if the member may have missed a response.
         Ok(self.complete_heartbeat(context, id, changed || heartbeat.is_full()))
     }
 
@@ -108,6 +111,8 @@ impl ConsumerGroup {
         change: impl FnOnce(&mut Subscription),
     ) -> bool {
         let assignor = self.type_state.assignor(context.config);
+        // `None` means that the member's data is unchanged, so only changed topic metadata can bump the
+        // epoch.
         let Some(former) = self.update(context, member, change) else {
             self.bump_epoch_if_needed(context, false);
             return false;
@@ -134,12 +139,14 @@ impl ConsumerGroup {
     /// changed.
     pub(super) fn bump_epoch_if_needed(&mut self, context: &mut DecisionContext<'_, '_>, needs_epoch: bool) {
         let version = Some(context.cluster.topics_version);
+        // Avoid computing the hash if no topic has changed since the last call.
         if std::mem::replace(&mut self.topics_version, version) == version && !needs_epoch {
             return;
         }
         let hash = self.type_state.hash(context);
         if needs_epoch || hash != self.topics_hash() {
             self.bump_epoch(context, hash, ());
+            // The offsets of topics that are no longer subscribed can now expire.
             context.check_expiry_within(&self.id, 0);
         }
     }

@@ -31,10 +31,13 @@ use crate::{
 impl ConsumerGroup {
     /// True if the group may be downgraded to a classic group once the members `leaving` (sorted) have left
     /// and `added` classic members have joined. `added` is 1 if a static classic member replaces the leaving
-    /// one, which causes a downgrade only if the leaving one used the consumer protocol.
+    /// one, and 0 otherwise. All of these conditions must hold:
     ///
-    /// The policy must allow it, the log must not have refused the previous attempt (`skips_downgrade`), the
-    /// group must fit `group.max.size`, and all remaining members must be classic.
+    /// - The migration policy allows downgrades.
+    /// - The log has not refused the previous attempt (`skips_downgrade`).
+    /// - If a member is being replaced, it used the consumer protocol.
+    /// - The group fits `group.max.size`.
+    /// - All remaining members are classic.
     pub(crate) fn may_downgrade_without(
         &self,
         context: &DecisionContext<'_, '_>,

@@ -73,6 +73,8 @@ impl ConsumerGroup {
         let now = context.ctx.now;
         let pause_ms =
             i64::try_from(image.topics.len()).unwrap_or(i64::MAX).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS);
+        // All expressions are resolved again after the configured interval, or after the shorter pause if
+        // topics or ACLs have changed since the last refresh.
         let is_due = state.refresh.last.is_none_or(|(at, seen)| {
             now.since(at)
                 >= if seen == version { context.config.consumer.regex_refresh_interval_ms } else { pause_ms }
@@ -130,8 +132,8 @@ impl ConsumerGroup {
                 self.type_state.refresh.force_refresh();
                 break;
             }
-            // Only a new expression that matches nothing needs no new epoch, and only if none of its members
-            // has a target assignment or may get one from a computation in progress.
+            // A changed result needs a new epoch. The exception is a new expression that matches nothing,
+            // provided that none of its members has a target assignment and no assignment is being computed.
             needs_epoch |= old.is_some()
                 || !new.topics.is_empty()
                 || self.is_assigning()

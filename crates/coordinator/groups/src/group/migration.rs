@@ -65,6 +65,7 @@ impl Group {
         let remaining_member = group.member_metadata.iter().find(|(id, _)| ids.binary_search(id).is_err());
         let classic = remaining_member.and_then(|(_, profile)| profile.details.classic.as_ref());
         let protocol = match classic {
+            // 0: no member joins in place of the leaving ones.
             Some(classic) if group.may_downgrade_without(context, ids, 0) => {
                 group.shared_protocol(&classic.protocols)
             }
@@ -161,6 +162,7 @@ impl Group {
             None
         };
         match replaced.cloned() {
+            // 1: the joining static member takes the place of `old`.
             Some(old) if group.may_downgrade_without(context, std::slice::from_ref(&old), 1) => {
                 let is_settled =
                     group.is_settled() && group.member_metadata[&old].details.topics == subscription.topics;

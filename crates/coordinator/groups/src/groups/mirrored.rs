@@ -132,6 +132,7 @@ fn commit_mirrored_offset(
         topic_id: topic.topic_id,
         is_mirrored: true,
     };
+    // The stored offset is current if it differs only in its commit timestamp and needs no renewal.
     let is_current = old.is_some_and(|old| {
         !needs_renewal(context, old) && value == CommittedOffset { commit_timestamp_ms: now, ..old.clone() }
     });

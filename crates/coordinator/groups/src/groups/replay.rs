@@ -147,6 +147,8 @@ impl Groups {
     pub fn replay_transactional(&mut self, producer: ProducerId, record: Record) {
         let Record::Offset { group, topic, partition, value } = record else { return self.replay(record) };
         let key = (group, topic, partition);
+        // The offset table counts the open transactions of each partition. Count this one only at its first
+        // offset for the partition.
         if self.open_transactions.write(producer, key.clone(), value).is_none() {
             self.group_or_new(&key.0).offsets.mark_unstable(&key.1, partition, true);
         }
@@ -154,6 +156,8 @@ impl Groups {
 
     /// Applies the marker that ends a transaction.
     pub fn replay_marker(&mut self, producer: ProducerId, committed: bool) {
+        // Whatever the outcome, the transaction no longer counts as open for its partitions. Only a commit
+        // stores the offsets, and it skips those that a later commit has superseded.
         for (key, pending) in self.open_transactions.by_producer.remove(&producer).unwrap_or_default() {
             self.group_or_new(&key.0).offsets.mark_unstable(&key.1, key.2, false);
             let group = key.0.clone();
@@ -185,6 +189,7 @@ impl Groups {
         let Some(entry) = self.groups.get_mut(&key.0) else { return };
         entry.offsets.remove(&key.1, key.2);
         if entry.offsets.is_unstable(&key.1, key.2) {
+            // Lower the partition's count of open transactions once for each offset that was dropped.
             for _ in 0..self.open_transactions.forget(key) {
                 entry.offsets.mark_unstable(&key.1, key.2, false);
             }

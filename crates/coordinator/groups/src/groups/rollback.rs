@@ -150,6 +150,7 @@ impl Groups {
         {
             group.cancel_refused_job(&mut context, &decision.records, error);
         }
+        // `decision` contains only the refused records, so the ones before them were appended.
         let accepted = self.journal.records.saturating_sub(decision.records.len());
         let changed_type = self.journal.undo.iter().any(|(_, undo)| matches!(undo, Undo::Restore));
         self.journal.undo_from(accepted, &mut self.groups, &mut context);

@@ -119,6 +119,7 @@ impl Groups {
             group.on_share(context, |group, context| group.enqueue(context, pending));
             Ok(())
         };
+        // Only the decision is needed, because `create` cannot fail.
         self.change(ctx, &group_id, create).0
     }
 
@@ -180,6 +181,7 @@ impl Group {
                 let error = self.delete(context);
                 context.respond(deleter, GroupResponse::Done(error));
             }
+            // `false`: the delay has not expired, so joins whose partitions are not ready keep waiting.
             None => group.answer_joins(context, false),
         }
     }
@@ -187,6 +189,7 @@ impl Group {
     pub(crate) fn on_share_timer(&mut self, context: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
         self.on_share(context, |group, context| {
             if *timer == ModernTimer::DelayedJoins {
+                // `true`: the delay has expired, so respond even if the partitions are not ready.
                 group.answer_joins(context, true);
             } else if let Some((ids, reason)) = group.overdue(context, timer) {
                 group.remove(context, &ids, reason);

@@ -17,6 +17,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         let sent_epoch = commit.generation_id;
         let is_anonymous =
             sent_epoch == NO_GENERATION && commit.member_id.is_empty() && commit.group_instance_id.is_none();
+        // A client that is not a member may commit if the group is empty, or as part of a transaction.
         if (sent_epoch < 0 && self.is_empty()) || (is_anonymous && in_transaction) {
             return Ok(());
         }

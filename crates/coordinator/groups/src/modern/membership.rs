@@ -176,6 +176,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         let current = self.current(old);
         let old = old.clone();
         let member_metadata = member_metadata.clone();
+        // The instance id is free if its member has left temporarily. A member that uses the classic protocol
+        // may be replaced at any time.
         let is_released =
             current.epoch == STATIC_LEAVE_EPOCH || K::classic_session_ms(&member_metadata).is_some();
         if !is_released && protocol == JoinProtocol::Heartbeat {
@@ -197,6 +199,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             ..CurrentAssignment::clone(&current)
         };
         self.erase(context, &old);
+        // The new member id inherits all three records of the old one.
         self.put(context, ModernRecord::Member(new.clone(), Some(member_metadata)));
         self.put(context, ModernRecord::Target(new.clone(), Some(target)));
         self.put(context, ModernRecord::Current(new.clone(), Some(Arc::new(current))));
@@ -294,6 +297,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         let topics_hash = K::clean_up(self, context, ids);
         let metadata = self.epoch.as_ref().map(|epoch| epoch.metadata.clone()).unwrap_or_default();
         self.bump_epoch(context, topics_hash, metadata);
+        // An empty group needs no assignor run, so its empty target assignment takes the new epoch at once.
         if self.is_empty() {
             self.put(
                 context,

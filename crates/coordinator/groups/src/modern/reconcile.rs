@@ -188,6 +188,7 @@ impl<K: GroupTypeRules> ReconcileStep<'_, K> {
             for copy in K::other_roles(item) {
                 assigned.remove(&copy);
             }
+            // Only exclusive partitions record the epoch in which they were assigned (KIP-1251).
             assigned.insert(item.clone(), if K::is_exclusive(item) { epoch } else { 0 });
         }
         let state = if blocked.is_empty() { MemberState::Stable } else { MemberState::Unreleased };

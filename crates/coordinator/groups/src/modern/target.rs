@@ -116,6 +116,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         let job = (context.ctx.rng)();
         let run = move || {
             let targets = members.iter().zip(assign(&members));
+            // An unchanged target shares the allocation of the previous one.
             let targets = targets.map(|(member, items)| match items == *member.target {
                 true => (member.id.clone(), member.target.clone()),
                 false => (member.id.clone(), Arc::new(items)),
@@ -138,6 +139,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         context: &mut DecisionContext<'_, '_>,
         assigned: ComputedAssignment<K>,
     ) {
+        // Ignore the result of another job. A stale result of the running job ends that job, but is
+        // discarded.
         if self.assignment_job.take_if(|job| *job == assigned.job).is_none() || self.is_job_stale {
             return;
         }

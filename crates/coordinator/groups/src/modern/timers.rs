@@ -129,9 +129,12 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         }
     }
 
-    /// True if the member contradicts the target assignment, if a member with a higher epoch owns one of its
-    /// partitions, or if its process has another copy of one of its standby tasks. Only a corrupt log causes
-    /// this.
+    /// True if the member's records contradict the rest of the group, which only a corrupt log causes:
+    ///
+    /// - A member with a higher epoch owns one of its exclusive partitions. With equal epochs, the higher
+    ///   member id wins.
+    /// - Its process has another copy of one of its standby tasks.
+    /// - Its assignment contradicts the target assignment.
     fn is_inconsistent(&self, id: &Arc<str>) -> bool {
         let Some(current) = self.current_assignments.get(id) else { return false };
         let outranks = |other: &Arc<str>| (self.current(other).epoch, other) > (current.epoch, id);

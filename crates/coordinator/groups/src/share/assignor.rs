@@ -58,6 +58,7 @@ fn assign(
     for (index, subscriber) in subscribers.iter().enumerate() {
         subscriber.topics.iter().for_each(|topic| by_topic.entry(*topic).or_default().push(index));
     }
+    // Each pool has the indexes of its subscribers, and its partitions.
     let mut pools: Vec<(Vec<usize>, Vec<TopicPartitionId>)> = Vec::new();
     let is_uniform = subscribers.windows(2).all(|pair| pair[0].topics == pair[1].topics);
     for (topic, members) in by_topic {

@@ -36,6 +36,7 @@ const MAX_JOIN_DELAY_MS: i64 = 800;
 impl ShareHeartbeat {
     /// Performs the checks that do not depend on the state of the group.
     pub(crate) fn check(&self) -> Result<(), ApiError> {
+        // `true`: the member id is required.
         self.member.check_names(true)?;
         let problem = if self.member.joins() && self.topics.as_ref().is_none_or(|it| it.is_empty()) {
             "SubscribedTopicNames must be set in first request."
@@ -96,6 +97,7 @@ impl ShareGroup {
             return;
         }
         let hash = self.type_state.hash(context);
+        // `seen` is `None` at the first check after the group was created, loaded or rolled back.
         if needs_epoch
             || hash != self.topics_hash()
             || (seen.is_none() && self.has_unassigned_partitions(&context.cluster.image))
@@ -158,6 +160,7 @@ impl ShareGroup {
             context.timers.set(timer, context.after(MAX_JOIN_DELAY_MS));
         }
         if let Some(earlier) = self.type_state.delayed_joins.insert(id.clone(), from) {
+            // `true`: the response to a join always contains the assignment.
             self.answer_member(context, earlier, id, true);
         }
     }

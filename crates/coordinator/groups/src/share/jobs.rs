@@ -181,6 +181,7 @@ impl ShareGroup {
     /// Starts a job that no client has requested: it finishes pending deletions, and initializes the
     /// partitions that members subscribe to.
     pub(super) fn start_own_job(&mut self, context: &mut DecisionContext<'_, '_>) {
+        // The `StateJob` timer is set during the backoff after a failure.
         if self.type_state.job.is_some() || context.timers.get(&self.timer(ModernTimer::StateJob)).is_some() {
             return;
         }
@@ -205,6 +206,8 @@ impl ShareGroup {
     /// Writes the record of `state` and hands the job's requests to the driver. The record is written even if
     /// it is unchanged, because its replication proves that this broker still coordinates the group.
     fn start(&mut self, context: &mut DecisionContext<'_, '_>, job: StateJob, state: StatePartitions) {
+        // A job that initializes state needs a new group epoch as its state epoch. This decision may have
+        // bumped the epoch already.
         let has_new_epoch =
             context.records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Epoch(_))));
         if !has_new_epoch && !job.starts.is_empty() {
@@ -243,6 +246,7 @@ impl ShareGroup {
         let before = self.type_state.state_partitions();
         let failed: BTreeSet<TopicId> = errors.keys().map(|tp| tp.topic).collect_tree();
         let mut state = StatePartitions::clone(&before);
+        // A topic stays listed as deleting if its deletion failed or was not part of this job.
         state.deleting.retain(|topic, _| failed.contains(topic) || !job.deletes.contains(topic));
         // The new partitions of a topic succeed or fail together. Otherwise the topic would count as
         // initialized, so that `start_own_job` would take the failed partitions for ones that were added to

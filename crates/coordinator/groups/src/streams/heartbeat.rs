@@ -35,6 +35,7 @@ impl StreamsHeartbeat {
     /// # Errors
     /// `INVALID_REQUEST` for the first invalid field.
     pub fn check_member(member: &MemberHeartbeat) -> Result<(), ApiError> {
+        // `true`: the member id is required.
         member.check(true)?;
         let epoch = member.member_epoch;
         if epoch < STATIC_LEAVE_EPOCH {
@@ -47,6 +48,8 @@ impl StreamsHeartbeat {
     pub(crate) fn check(&self) -> Result<(), ApiError> {
         Self::check_member(&self.member)?;
         let joins = self.member.joins();
+        // A join must have task lists, and they must be empty. `None` means that the lists are absent, and
+        // `Some(Some(task))` that they contain a task.
         match (self.owned.as_ref().map(BTreeSet::first), &self.topology) {
             (None, _) if joins => Err(invalid("ActiveTasks must be empty when (re-)joining.")),
             (Some(Some(task)), _) if joins => {
@@ -136,7 +139,9 @@ impl StreamsGroup {
         {
             self.change_process(context, &heartbeat.member)?;
         }
-        // A static member may rejoin from another host without causing a rebalance.
+        // A new member needs a new group epoch, and so does any change of a member's metadata. For a static
+        // member, only the rack and the process without its endpoint count, so that it can rejoin from
+        // another host without causing a rebalance.
         let needs_epoch = before.as_ref().is_none_or(|before| match heartbeat.member.instance_id {
             Some(_) => {
                 before.rack_id != member_metadata.rack_id
@@ -267,6 +272,7 @@ impl StreamsGroup {
         let tags = settings.iter().flat_map(|settings| &settings.rack_aware_tags);
         let missing: Vec<&str> =
             tags.filter(|tag| !process.tags.contains_key(*tag)).map(|tag| &**tag).collect();
+        // Clients know this status from the same request version on as topology descriptions.
         if heartbeat.knows_descriptions && !missing.is_empty() {
             let detail = format!(
                 "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via \

@@ -78,6 +78,7 @@ fn encode<C: HostedCoordinator>(
     }
     let mut count: usize = 0;
     for record in records {
+        // A batch has at least one record, and must not end between two inseparable records.
         let may_end = count > 0 && !C::is_inseparable(&records[count - 1], record);
         let is_full = may_end && builder.size_in_bytes() >= BATCH_BYTES;
         if is_full || C::transaction(record) != transaction {

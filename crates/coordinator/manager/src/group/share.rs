@@ -113,6 +113,7 @@ impl Coordinators<Groups> {
             None => std::future::ready(None).boxed(),
             Some(broker) if broker == self.node_id => {
                 let pending = self.submit(group, HasShareMember { group_id: group.clone(), member_id });
+                // Both an error of the shard and an error in its response yield `None`.
                 pending.outcome().map(|outcome| outcome.ok()?.ok()).boxed()
             }
             Some(broker) => {

@@ -65,6 +65,8 @@ impl Batches {
             self.0.remove(Offset::MIN..start);
         }
         for (offsets, rank) in changes.0.iter() {
+            // Save the stored ranges that outrank the change, and restore them after the change has
+            // overwritten its whole range.
             let higher: Vec<_> = self
                 .0
                 .overlapping(offsets)

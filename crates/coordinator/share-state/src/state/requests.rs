@@ -46,6 +46,7 @@ impl ShareStates {
         // newer than the reset.
         let partition = self.image.partition_by_id(key.partition.topic, key.partition.partition);
         let history = match (old, partition) {
+            // A repetition of the same reset keeps the leader epoch of the first attempt.
             (Some(old), _) if (old.state_epoch, old.start) == (state_epoch, start) => old.history.clone(),
             (_, Some(partition)) if start > 0 => LeaderEpochHistory::up_to(partition.leader_epoch),
             _ => LeaderEpochHistory::default(),

@@ -77,6 +77,7 @@ impl Fetcher {
     ) -> Result<(), MirrorProblem> {
         let replica = &job.led.replica;
         job.led.progress.lock().record_source_end(source.end, self.link.context.clock.wall());
+        // Reads the header of the local batch at an offset. `None` if the local log has none on disk.
         let batch_at = |offset| {
             if offset < replica.view().local_start {
                 Ok(None)
@@ -100,6 +101,7 @@ impl Fetcher {
     ) -> Vec<Result<SourceLog, MirrorProblem>> {
         let epoch_ends = match self.epoch_ends(due).await {
             Ok(ends) => ends,
+            // The source lacks these versions of OffsetForLeaderEpoch, so all epoch ends count as unknown.
             Err(Error::Unsupported { .. }) => EpochEnds::new(),
             Err(error) => return vec![Err(MirrorProblem::Waiting(error.to_string())); due.len()],
         };
@@ -127,6 +129,7 @@ impl Fetcher {
         let mut ends = EpochEnds::new();
         while !unresolved.is_empty() {
             let responses = self.ask_for_epochs(&unresolved).await?;
+            // Returns the partition's next query, or `None` if it has failed or needs no further query.
             let next = |(job, local, requested_epoch): EpochQuery<'a>| {
                 let epoch_end = responses.get(job.led.replica.name())?.ok()?;
                 Some((job, local, next_epoch_to_ask(local, requested_epoch, epoch_end)?))

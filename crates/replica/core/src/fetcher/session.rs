@@ -80,6 +80,7 @@ impl Session {
         all: impl Iterator<Item = (TopicPartitionId, PartitionFetch)>,
         current: impl Fn(&TopicPartitionId) -> Option<PartitionFetch>,
     ) -> SessionRequest {
+        // Only a full request makes the leader repeat its offsets. See `request_offsets_again`.
         if std::mem::take(&mut self.unapplied).iter().any(|key| current(key).is_some()) {
             self.reset();
         }

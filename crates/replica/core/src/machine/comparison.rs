@@ -50,6 +50,7 @@ impl Partition {
         if must_resync {
             out.truncate_fully_at = Some(0);
         } else if !self.matches_leader() && log_start < log_end && log_end <= leader_start {
+            // The log has unchecked records, and the leader has deleted all of their offsets.
             out.truncate_fully_at = Some(log_end);
         } else {
             self.matched_end = Offset::MAX;
@@ -59,6 +60,7 @@ impl Partition {
     /// True if a follower may have to resync, or has records only at offsets that this leader has deleted.
     /// Such a follower must not become eligible for election before it has applied a response.
     pub(super) fn cannot_compare(&self, fetch: &FollowerFetch) -> bool {
+        // In the second case, the follower's log is not empty, and ends at or before this leader's log start.
         fetch.log_start == START_BEFORE_RESYNC
             || (fetch.offset <= self.log_start && (0..fetch.offset).contains(&fetch.log_start))
     }

@@ -38,7 +38,6 @@ impl Partition {
     /// whose mirror is stopping or has stopped.
     ///
     /// `old_id_limit` is the lowest producer id that cannot have been issued by both clusters.
-    /// different producer epoch, which clear its cached batches.
     pub fn next_cutover_markers(
         &mut self,
         old_id_limit: ProducerId,
@@ -110,6 +109,9 @@ impl Partition {
         if copied > 0 {
             return Some(epochs.get(copied).map_or(self.log_end, |(_, start)| *start));
         }
+        // No mirrored batch is left. The markers may have been lost with the oldest segments or in a gap at
+        // the log start. They may also have been lost with the newest records, unless a producer has written
+        // since the log start.
         let may_lack_start = self.lost_start().is_some() || self.gap() == Some(self.log_start);
         (may_lack_start || may_lack_tail && !self.has_producer_from(self.log_start)).then_some(self.log_start)
     }

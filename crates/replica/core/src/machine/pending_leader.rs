@@ -85,12 +85,16 @@ impl Partition {
         if self.leader().is_some_and(|leader| leader.leader_epoch >= term.leader_epoch) {
             return None;
         }
+        // Earlier leaders may have uploaded records, and this replica has not caught up since it was opened.
         let has_unknown_past = !self.has_caught_up && term.leader_epoch > 0;
+        // The log should have an epoch that is lower than the new one. The same or a higher epoch suggests
+        // that the metadata was rolled back, and no epoch at all that the log was lost.
         let has_wrong_epochs = match self.epochs.latest() {
             Some((latest, _)) => latest >= term.leader_epoch,
             None => has_unknown_past,
         };
         let is_only_remote = self.log_start < self.local_start && self.local_start == self.log_end;
+        // Only completed transactions are uploaded, so an open one means that its local marker is missing.
         let lacks_markers = is_only_remote && self.has_open_transactions();
         if term.recovering || self.unclean || self.loss.is_some() || has_wrong_epochs || lacks_markers {
             return Some(RemoteCheckReason::Loss);

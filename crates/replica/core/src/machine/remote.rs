@@ -53,6 +53,7 @@ impl Partition {
             .entries()
             .first()
             .map_or(prefix.log_start, |(_, first)| prefix.log_start.max(*first));
+        // Only a follower skips ahead, and only to a non-empty prefix that ends beyond its log.
         if self.leader().is_none() && prefix.local_start > self.position().log_end.max(prefix.log_start) {
             prefix.epochs.truncate_to(prefix.local_start);
             prefix.epochs.advance_start(prefix.log_start);

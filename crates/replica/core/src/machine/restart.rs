@@ -89,6 +89,7 @@ impl Partition {
         let entries = self.epochs.entries();
         let with_records = &entries[..entries.partition_point(|(_, first)| *first < end)];
         let epochs = with_records[with_records.len().saturating_sub(LogReport::MAX_EPOCHS)..].to_vec();
+        // A salvaged log is reported as closed, because it is not a prefix of the partition.
         let loss = self.gap().map(|_| LogLoss::Closed { end: self.log_end, missing: 0 }).or(self.loss());
         Some(LogReport { leader_epoch, start, end, epochs, loss })
     }

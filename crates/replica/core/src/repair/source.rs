@@ -89,12 +89,14 @@ impl SourceVerification {
             return high_watermark;
         }
         self.own_start = remote.start;
+        // The first Fetch begins at the local log start, and no Fetch begins before the log start.
         self.next = self.next.max(remote.start).max(*self.first.get_or_insert(remote.end));
         self.next
     }
 
     /// Processes a response. Returns whether the source is healthy, or `None` if another Fetch is needed.
     pub fn on_response(&mut self, result: Result<SourceResponse, ErrorCode>) -> Option<bool> {
+        // The second value is true if this Fetch was sent only to learn the source's log start.
         match (result, std::mem::take(&mut self.seeks_start)) {
             // The verification would stop at the stale high watermark, and miss later records of which the
             // corrupt replica may have the last intact copy.
@@ -118,6 +120,7 @@ impl SourceVerification {
             (Ok(SourceResponse { local_start, last: None, .. }), false) if Some(self.next) < local_start => {
                 return Some(false);
             }
+            // The batches are intact. Continue after them, up to the lowest high watermark seen so far.
             (Ok(response), false) => {
                 let end = response.high_watermark.min(self.end.unwrap_or(Offset::MAX));
                 self.end = Some(end);

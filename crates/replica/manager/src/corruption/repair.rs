@@ -146,6 +146,7 @@ impl Repairs {
             let now = registry.clock.ticks();
             let image = registry.image();
             if replica.is_offline() {
+                // Wait for a disk that hangs, but end the repair if the directory has failed.
                 return (!replica.location().dir.is_offline()).then(|| now.plus(PAUSE_MS));
             }
             self.log_changes(replica, repair);
@@ -202,6 +203,7 @@ impl Repairs {
         sources: &mut RepairSources<'_>,
     ) -> RepairResult {
         let reader = Arc::clone(&replica.location().reader);
+        // Copying cannot repair a segment without an index, so such a segment leads to a resync.
         let mut copy_all = || {
             replica.with(|state| state.log.as_mut().map_or(Ok(()), Log::restore_files))?;
             let worst =
@@ -242,6 +244,7 @@ impl Repairs {
         let reader = Arc::clone(&replica.location().reader);
         let name = &replica.name;
         let current_ranges = reader.corruption();
+        // Forget the segments that are no longer part of the log.
         repair.unindexed.retain(|base| reader.segments().iter().any(|segment| segment.base_offset == *base));
         for CorruptRange { offsets, .. } in
             repair.corrupt_ranges.extract_if(.., |range| !overlaps(range, &current_ranges))

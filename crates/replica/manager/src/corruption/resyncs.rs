@@ -42,14 +42,17 @@ impl Resyncs {
             return (!dir.is_offline()).then_some(CHECK_MS);
         }
         let mut changed = std::mem::take(&mut *dir.resyncs.changed.lock());
+        // Update each replica, and keep those whose sync has failed for the next call.
         changed.retain(|id| {
             components.registry.by_id(*id).is_some_and(|it| update_eligibility(components, &it).is_none())
         });
         let has_failures = !changed.is_empty();
         dir.resyncs.changed.lock().append(&mut changed);
+        // List the old logs at the first call, and again after one was added.
         if !dir.resyncs.is_listed.swap(true, Ordering::AcqRel) {
             *old_logs = dir.ok_or_fail(dir.storage.old_logs()).unwrap_or_default();
         }
+        // Keep the old logs that cannot be deleted or left to the operator yet.
         old_logs.retain(|old| dispose_old_log(components, dir, old).is_none());
         (has_failures || !old_logs.is_empty()).then_some(CHECK_MS)
     }
@@ -88,6 +91,7 @@ fn dispose_old_log(components: &Components, dir: &Dir, old: &OldLog) -> Option<(
         None => components.registry.image().removed_topics.get(old.id.topic).is_some(),
     };
     if is_replaced {
+        // The new log must be durable before the old one is deleted.
         replica.map_or(Some(()), |replica| sync(&replica))?;
         dir.ok_or_fail(dir.storage.delete_old_log(old))?;
     } else {

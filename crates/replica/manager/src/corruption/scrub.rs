@@ -124,6 +124,7 @@ fn plan(dir: &Dir, registry: &ReplicaRegistry) -> Result<ScrubPass, i64> {
     let wall = registry.clock.wall();
     let interval_ms = registry.config().dirs.scrub_interval_ms;
     let (began, next) = match dir.ok_or_fail(dir.storage.scrub_position()).ok_or(IDLE_MS)? {
+        // The last pass is complete, and the next one is not due yet.
         Some(ScrubPosition { began, next: None }) if (0..interval_ms).contains(&wall.since(began)) => {
             dir.scrub_metrics.progress.store(1f64.to_bits(), Ordering::Relaxed);
             return Err(interval_ms - wall.since(began));
@@ -143,6 +144,7 @@ fn plan(dir: &Dir, registry: &ReplicaRegistry) -> Result<ScrubPass, i64> {
     });
     logs.sort_unstable_by(|a, b| b.cmp(a));
     let offset = next.filter(|(name, _)| logs.last() == Some(name)).map_or(0, |(_, offset)| offset);
+    // Count the segments that the stored pass has already verified in its current log.
     if let Some(replica) = logs.last().and_then(|name| registry.by_name(name)) {
         let segments = replica.location().reader.segments();
         done += segments
@@ -180,6 +182,7 @@ impl ScrubPass {
             if self.offset >= *self.end.get_or_insert_with(|| reader.log_end()) {
                 return None;
             }
+            // After an error, continue with the segment after the unreadable one, or else with the next log.
             let scrubbed = reader.scrub(self.offset, &mut self.buffer).unwrap_or_else(|error| {
                 replica.handle_storage_error(&error);
                 Some(ottla_storage::ScrubStep { bytes: 0, next: reader.segment_after(&error)? })

@@ -111,6 +111,7 @@ fn fail_writes(replica: &Replica, dir: &Dir) {
 /// itself ineligible, and only while the other replicas can accept writes without it. One replica always
 /// remains for reads and deletions.
 pub(crate) fn follow_disk_space(components: &Components, dir: &Dir) {
+    // `false`: the disk counts as full once it refuses the appends of producers.
     let is_full = !dir.space().accepts(false);
     components.registry.each_in(dir, |replica| {
         let has_led = replica.view().is_leader || replica.is_ineligible_for(IneligibleReason::Full);

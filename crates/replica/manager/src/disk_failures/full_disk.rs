@@ -58,6 +58,7 @@ pub(crate) struct FullDiskUsage {
 /// file. Returns `None` if its disk is not full.
 pub(crate) fn check(dir: &Dir) -> Option<FullDiskUsage> {
     let space = dir.space();
+    // `false` asks about the appends of producers, which are the first to be refused.
     let accepted_all = space.accepts(false);
     let reserved = space.reserved.load(Ordering::Relaxed);
     let measured = dir.storage.space().and_then(|space| Ok((space, dir.storage.reserve_size()?)));
@@ -74,6 +75,7 @@ pub(crate) fn check(dir: &Dir) -> Option<FullDiskUsage> {
     let accepts = decide(accepted_all, reserved, free, reserve, lacks_inodes);
     if accepts == AllowedAppends::All {
         if !reserved && dir.ok_or_fail(dir.storage.fill_reserve()).is_some() {
+            // `true`: the reserve file exists again.
             space.set(accepts, true);
             if !accepted_all {
                 let path = dir.path().display();
@@ -87,6 +89,7 @@ pub(crate) fn check(dir: &Dir) -> Option<FullDiskUsage> {
         dir.fail_on_error(dir.storage.free_reserve());
     }
     let is_new = space.lacked_inodes.swap(lacks_inodes, Ordering::Relaxed) != lacks_inodes || was_not_full;
+    // `false`: the reserve file is gone.
     space.set(accepts, false);
     Some(FullDiskUsage { is_new, used: total.saturating_sub(free), free, lacks_inodes })
 }

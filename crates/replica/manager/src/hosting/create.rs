@@ -61,6 +61,7 @@ impl Hosting {
             return None;
         }
         let loaded = match self.logs.found.remove(&name) {
+            // `?` returns if the disk fails. The log of another topic gives `None`, so a new log is created.
             Some((dir, loaded)) => claim(&dir, loaded, topic)?.map(|loaded| (dir, loaded)),
             None => self.claim_future(&name, topic.id, assigned_dir),
         };
@@ -106,6 +107,7 @@ impl Hosting {
             // report records that are not on disk, so sync them now.
             replica.with(|state| state.log.as_mut().and_then(|log| replica.on_disk(|| log.flush())));
         }
+        // `false`: a new replica has no previous settings in which it was tiered.
         replica.drop_remote_if_switched_off(false);
         if let Some(future) = future {
             moves.begin(&replica, future);
@@ -141,11 +143,13 @@ impl Hosting {
 
     /// Returns the loss of a replica's log. An empty log has one if it replaces a log that has disappeared.
     fn loss_of(&mut self, name: &TopicPartition, log: &Log, assigned_dir: Uuid) -> Option<LogLoss> {
+        // True if startup found a log with synced records missing, and `log` lacks some of those records.
         let was_missing = self.logs.missing.remove(name).is_some_and(|(dir, missing)| {
             dir.fail_on_error(dir.storage.forget_missing(name));
             let is_meant = missing.topic_id.is_zero() || missing.topic_id == log.topic_id();
             is_meant && log.log_end() < missing.synced
         });
+        // A directory without an id may be the assigned one.
         let is_known =
             |id| self.components.dirs.opened().iter().any(|dir| dir.id().is_none_or(|own| own == id));
         let has_dir =
@@ -173,6 +177,7 @@ impl Hosting {
         let node = self.components.registry.node;
         let Some(dir) = self.choose_dir(&name, assigned.directory_of(node).unwrap_or_default()) else {
             if self.components.dirs.online().any(|dir| dir.hangs()) {
+                // Leave the ISR until the log exists, provided that another replica is in sync.
                 if assigned.has_other_isr_member(node) {
                     let id = TopicPartitionId { topic, partition: name.partition };
                     self.components.assignments.assign(id, directory::INELIGIBLE);
@@ -226,6 +231,8 @@ impl Hosting {
         assigned_dir: Uuid,
     ) -> Option<(Arc<Dir>, LoadedLog)> {
         let (dir, log) = self.logs.futures.get(name)?;
+        // The replica's own log may be in an offline directory. The future log then replaces it only if the
+        // controller has already assigned the future log's directory.
         let is_expected = dir.id() == Some(assigned_dir) || self.components.dirs.offline_count() == 0;
         if !is_expected || dir.is_offline() || log.topic_id() != topic {
             return None;
@@ -278,6 +285,7 @@ impl Hosting {
             let assigned = image.partition(&name.topic, name.partition).and_then(|it| it.directory_of(node));
             assigned.is_some() && assigned == dir.id()
         };
+        // Prefer the assigned directory, then the current topic id, then the later epoch and log end.
         let rank = |one: &(Arc<Dir>, LoadedLog)| {
             let log = &one.1.log;
             let is_of_topic = image.topic(&log.partition().topic).is_some_and(|it| it.id == log.topic_id());
@@ -304,6 +312,7 @@ impl Hosting {
         }
         let image = self.components.registry.image();
         let node = self.components.registry.node;
+        // Forget the missing logs of unassigned partitions, unless the index store refuses that.
         self.logs.missing.retain(|name, (dir, _)| {
             let is_assigned =
                 image.partition(&name.topic, name.partition).is_some_and(|one| one.is_replica(node));

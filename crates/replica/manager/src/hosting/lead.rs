@@ -48,6 +48,7 @@ impl Hosting {
         };
         let pending_leader =
             PendingLeader { replica: Arc::clone(replica), leader_epoch: term.leader_epoch, check_reason };
+        // Do nothing if the replica is already a pending leader in this epoch.
         if !pending_leader.is_still_pending() {
             replica.on(Event::BecomePendingLeader {
                 leader_epoch: term.leader_epoch,

@@ -380,6 +380,7 @@ impl Dirs {
             tracing::warn!("{name} is not created: its log may be in a log dir that is offline");
             return None;
         }
+        // The lowest rank wins: avoid hung, then cordoned, then full directories.
         let rank = |dir: &&Arc<Dir>| {
             (dir.hangs(), is_cordoned(config, dir.path()), !dir.space().accepts(false), counts[dir.number])
         };

@@ -125,6 +125,7 @@ impl FutureLog {
             // for the partition at the next startup.
             return None;
         }
+        // Give the copy the log's name. If that fails, give the name back to the old log.
         if self.dir.ok_or_fail(self.dir.storage.promote(log)).is_none() {
             if let Some(renamed_path) = &renamed_path {
                 from.fail_on_error(from.storage.revert_replacement(old, renamed_path));
@@ -178,6 +179,7 @@ fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), Futur
     while log.log_end() < source.log_end() || log.log_start() < source.log_start() {
         let before = (log.log_end(), log.log_start());
         copy(log, &source, CHUNK)?;
+        // Stop if the copy makes no progress. The check below then fails if records are missing.
         if before == (log.log_end(), log.log_start()) {
             break;
         }

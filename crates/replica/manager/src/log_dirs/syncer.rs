@@ -37,9 +37,9 @@ struct SyncWaiter {
 struct Queue {
     /// Logs that need a sync and that no thread has taken yet.
     due: VecDeque<Arc<LogReader>>,
-    /// The jobs of each log that is due or being synced, by the address of the log.
+    /// The waiters of each log that is due or being synced, by the address of the log.
     jobs: HashMap<usize, Vec<SyncWaiter>>,
-    /// The jobs that threads are working on, by the address of the log.
+    /// The waiters whose sync is running, by the address of the log.
     taken: HashMap<usize, Arc<[SyncWaiter]>>,
     threads: Vec<Thread>,
     /// Number of threads that are waiting and have not been notified yet.
@@ -103,6 +103,7 @@ impl Syncer {
             return pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         let job = SyncWaiter { up_to, pending };
+        // The log is already due or being synced, so it must not be queued a second time.
         if let Some(jobs) = queue.jobs.get_mut(&address(&log)) {
             return jobs.push(job);
         }
@@ -125,7 +126,7 @@ impl Syncer {
         taken.chain(queued).for_each(|job| job.pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR));
     }
 
-    /// Completes the queued jobs, then ends the threads.
+    /// Completes the queued syncs, then ends the threads.
     pub(crate) fn stop(&self) {
         let threads = {
             let mut queue = self.shared.queue.lock();
@@ -154,7 +155,7 @@ impl SyncState {
         threads_for(queue.last_sync, self.max_threads)
     }
 
-    /// The loop of a sync thread. A log that has received new jobs during its sync is queued again.
+    /// The loop of a sync thread. A log that has received new waiters during its sync is queued again.
     fn work(self: &Arc<Self>) {
         let mut next = self.next(&mut self.queue.lock());
         while let Some((log, jobs)) = next {
@@ -173,7 +174,7 @@ impl SyncState {
         }
     }
 
-    /// Syncs a log and completes its jobs. Returns the duration of the sync. `None` if an earlier sync has
+    /// Syncs a log and notifies its waiters. Returns the duration of the sync. `None` if an earlier sync has
     /// covered the records.
     fn complete(&self, log: &Arc<LogReader>, jobs: &[SyncWaiter]) -> Option<Duration> {
         let is_due = jobs.iter().any(|job| job.up_to > log.recovery_point());
@@ -190,7 +191,7 @@ impl SyncState {
         is_due.then_some(took)
     }
 
-    /// Waits for a log that is due, and takes its jobs. Returns `None` once the syncer is stopped and the
+    /// Waits for a log that is due, and takes its waiters. Returns `None` once the syncer is stopped and the
     /// queue is empty.
     fn next(
         self: &Arc<Self>,

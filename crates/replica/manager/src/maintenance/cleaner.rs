@@ -235,6 +235,7 @@ impl Cleaner {
         let started = self.registry.clock.monotonic();
         let dir = &log.location.dir;
         dir.activity.mark_in_use();
+        // Record the directory's state before the cleaning, so that a later change can trigger a retry.
         let repairs = dir.scrub_metrics.repaired.get();
         let space = dir.storage.space().ok().map(|(_, free)| (free, log.location.reader.sealed_end()));
         match run.clean() {
@@ -258,6 +259,7 @@ impl Cleaner {
     /// Claims the dirtiest log that is due. Refills the list of due logs if it is empty or old.
     fn take_dirtiest(&self) -> Option<(Arc<Replica>, LogToClean)> {
         let now = self.registry.clock.ticks();
+        // A lower bound for the wall clock, so that nothing becomes due early while that clock is uncertain.
         let wall = self.registry.clock.earliest();
         let is_old = now.since(self.state.lock().listed) >= self.registry.config().cleaner.backoff_ms;
         let should_relist = is_old || self.due.lock().is_empty();

@@ -128,6 +128,7 @@ impl Retention {
             let interval_ms = self.registry.config().dirs.log_retention_check_interval_ms;
             let earliest = now.plus(pause_ms_after(took));
             let mut checks = self.checks.lock();
+            // `checks.next` is earlier than the interval if another check was requested during this one.
             *checks = Checks { next: now.plus(interval_ms).min(checks.next).max(earliest), earliest };
         }
         self.remove_files();

@@ -145,6 +145,7 @@ impl DirScheduler {
     /// Checks the free space. A full disk rejects appends, hands its leaderships over, and gets an early
     /// retention check.
     fn check_disk_space(&self) {
+        // `false`: the disk counts as full once it refuses the appends of producers.
         let was_full = !self.dir.space().accepts(false);
         let full = full_disk::check(&self.dir);
         if was_full {

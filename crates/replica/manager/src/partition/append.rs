@@ -259,6 +259,7 @@ impl Replica {
     ) -> Result<AppendResult, ProduceRefusal> {
         let settings = self.settings.load();
         let wall = self.clock.wall();
+        // If only the inspector rejects an idempotent batch, the rejection waits for the duplicate check.
         let (validated, inspector_refusal) = self.inspect(records, &settings, options, wall, inspector)?;
         let end = if validated.header().is_control() { TransactionEnd::of(&validated.batch) } else { None };
         let mut batch_info = BatchInfo::from(validated.header());
@@ -274,6 +275,7 @@ impl Replica {
         }
         let now = self.clock.ticks();
         let bytes = validated.batch.bytes.len();
+        // Lock the replica. The result is `None` if its disk hangs before the locks are acquired.
         let written = self.with_guard_unless(DiskState::Hung, |state| {
             if options.leader_epoch.is_some_and(|epoch| state.partition.leads() != Some(epoch)) {
                 return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
@@ -295,6 +297,7 @@ impl Replica {
                     batch_info.last_offset += base_offset - validated.header().base_offset;
                     let write =
                         |log: &mut Log| self.write(log, &validated, (base_offset, leader_epoch), options);
+                    // The result is `None` if the replica no longer has a log.
                     Self::with_state_unlocked(state, write)
                         .unwrap_or_else(|| Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER)))?;
                     if self.syncs_at_once() {
@@ -326,6 +329,7 @@ impl Replica {
             // This also runs for a duplicate, which may be the retry of a batch whose sync has failed.
             let synced = self.sync_if_due(state, &settings, new_records, now);
             let end = batch_info.last_offset + 1;
+            // Remember which records a leadership handover could lose after their acknowledgement.
             if options.acks != -1 {
                 self.weakly_acked_end.store(state.partition.log_end(), Ordering::Relaxed);
             }
@@ -509,6 +513,8 @@ impl Replica {
         debug!("{}: refused a batch: {}", self.name, refusal.message);
         self.count_invalid(&refusal);
         let refusal = ProduceRefusal::of_batch(refusal, self.view().log_start);
+        // Validate again without the inspector, to find out whether only the inspector rejects the batch.
+        // `OPERATION_NOT_ATTEMPTED` merely postpones the batch.
         if is_inspected
             && refusal.code != ErrorCode::OPERATION_NOT_ATTEMPTED
             && BatchHeader::parse(records).is_ok_and(|header| header.has_producer_id())

@@ -145,6 +145,7 @@ impl Replica {
         let mut view = PartitionView::of(&state.partition);
         let before = {
             let mut published = self.view.lock();
+            // The core does not know this counter, so carry it over.
             view.downloads = published.downloads;
             std::mem::replace(&mut *published, view)
         };

@@ -148,6 +148,7 @@ impl SessionChanges {
             state.slots.len()
         };
         (0..slots).for_each(|slot| self.forget(slot));
+        // This byte count exceeds what any long poll waits for.
         self.wake(usize::MAX);
     }
 }
@@ -173,8 +174,9 @@ impl SessionSubscribers {
         let mut list = self.list.lock();
         list.retain(|(changes, slot)| {
             changes.add(*slot);
-            // Dropping the session is safe, because after `wake`, its next request reads this replica again
-            // before it waits.
+            // The subscription is dropped if there are new records and no request waits for more. That is
+            // safe, because after `wake`, the session's next request reads this replica again before it
+            // waits.
             let stays = bytes.is_none_or(|bytes| changes.wake(bytes));
             if !stays {
                 let mut state = changes.state.lock();

@@ -73,6 +73,7 @@ impl ReplicaState {
         if all.len() < 2 * KEPT_ABORTED || self.producer_state_incomplete {
             return Ok(false);
         }
+        // Of the transactions that are due to leave memory, select those that the RocksDB store lacks.
         let older = &all[..all.len() - KEPT_ABORTED];
         let next = &older[older.partition_point(|stored| stored.last_offset < end)..];
         if next.is_empty() {
@@ -90,6 +91,8 @@ impl Replica {
         let dir = &self.location().dir;
         let (producers, error) = dir.activity.run_long(|| producer_state::replay(log, &dir.producer_memory));
         *is_incomplete = error.is_some();
+        // A skipped batch may have been an abort marker. While this flag is set, `read_committed` fetches
+        // fail, because they could expose aborted records.
         self.may_lack_aborts.store(*is_incomplete && producers.has_transactions(), Ordering::Release);
         if let Some(error) = error {
             dir.fail(&error);
@@ -178,6 +181,7 @@ impl Replica {
         let stored = location
             .dir
             .ok_or_fail(location.dir.activity.run_read(|| location.reader.aborted(offsets, end)))?;
+        // If the log was moved or removed during the query, the stored part cannot be trusted.
         (!location.reader.is_removed()).then(|| [stored, newest].concat())
     }
 }

@@ -126,6 +126,8 @@ impl Replica {
     pub fn read(&self, request: &ReadRequest) -> ReadResult {
         let view = self.view();
         let refuse = |error| ReadResult::empty(view, error);
+        // A `read_committed` fetch also fails while a corrupt batch may hide an abort marker, because the
+        // consumer would receive aborted records.
         if self.is_offline()
             || (request.reader == FetchIsolation::Committed && self.may_lack_aborts.load(Ordering::Acquire))
         {
@@ -145,6 +147,7 @@ impl Replica {
             Ok(LogSlice::default())
         } else {
             let ReadRequest { max_bytes, at_least_one_batch, .. } = *request;
+            // Try the tail cache first, and read the segment files only after a miss.
             let cached = self.location().reader.read_cached(from, max_bytes, bound, at_least_one_batch);
             let read = || self.read_log(|log| log.read(from, max_bytes, bound, at_least_one_batch));
             cached.map_or_else(|| block_in_place_if(max_bytes > LONG_READ, read), Ok)
@@ -196,6 +199,7 @@ impl Replica {
                 slice.is_empty() || (!view.has_aborted && self.location().reader.aborted_end() == 0);
             if has_none { Some(Vec::new()) } else { self.aborted(request.position.from..slice.end) }
         });
+        // The reader needs the aborted transactions, but the lookup has failed.
         if aborted == Some(None) {
             return ReadResult::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
         }

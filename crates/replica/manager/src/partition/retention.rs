@@ -102,6 +102,8 @@ impl Replica {
         now: Millis,
     ) -> Option<ExpiredSegments> {
         let remote = self.remote()?;
+        // The first call finds the segments that are due, so that only their uploads need to be verified. The
+        // second call limits the result to those whose verification has completed.
         let due = log.offloaded(limits, now, remote.uploaded_end(self, lineage).unwrap_or(0))?;
         log.offloaded(limits, now, remote.verified_end(self, lineage, due.log_start))
     }

@@ -106,6 +106,7 @@ impl Wakeup {
         // A marker is small, but it makes all records readable that its transaction has held back.
         let ends_transaction = before.last_stable_offset < before.high_watermark
             && view.last_stable_offset > before.last_stable_offset;
+        // Consumers cannot see that the log end has grown, so ignore that when comparing the views.
         let without_appends = PartitionView { log_end: view.log_end.min(before.log_end), ..*view };
         let consumers = if ends_transaction {
             Change::ANY
@@ -160,6 +161,7 @@ impl LongPoll {
     pub fn watch(&self, replica: &Replica, seen: &PartitionView, follower: bool) -> bool {
         replica.waiters.of(follower).polls.register(self.waiter());
         fence(Ordering::SeqCst);
+        // Selects the fields of a view whose change could end this reader's wait.
         let relevant = |view: &PartitionView| {
             let end = if follower { view.log_end } else { view.high_watermark };
             let stable = (!follower).then_some(view.last_stable_offset);

@@ -169,6 +169,7 @@ impl Assignments {
             true => replica.ineligible_reasons.fetch_or(reason as u8, Ordering::AcqRel),
             false => replica.ineligible_reasons.fetch_and(!(reason as u8), Ordering::AcqRel),
         };
+        // Report only if this call has flipped the reason's bit.
         if (before & reason as u8 != 0) != applies {
             self.report(replica);
         }
@@ -255,6 +256,7 @@ async fn run(assignments: Weak<Assignments>, signal: Arc<Notify>, controller: Ar
         let broker_epoch = strong.registry.broker_epoch();
         let sent = broker_epoch.map(|_| strong.next_request()).unwrap_or_default();
         drop(strong);
+        // Wait if the broker is not registered yet, or if there is nothing to send.
         let broker_epoch = if sent.is_empty() { None } else { broker_epoch };
         let Some(broker_epoch) = broker_epoch else {
             signal.notified().await;

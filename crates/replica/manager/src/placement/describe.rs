@@ -76,6 +76,7 @@ impl DirStatus {
         Self {
             path: dir.path().to_path_buf(),
             space: dir.space().measured(),
+            // `false` asks about appends by producers, rather than by coordinators and followers.
             is_full: !dir.space().accepts(false),
             hangs: dir.hangs(),
             slow_calls: DiskCall::ALL.map(|call| (call, dir.activity.slow.totals(call))),
@@ -98,6 +99,7 @@ pub(crate) fn describe(
 ) -> Vec<DescribedDir> {
     let config = registry.config();
     let has_cordons = registry.image().feature_level(feature::METADATA_VERSION) >= directory::CORDON_LEVEL;
+    // Maps the number of each log directory to its index in `described`, unless it is offline or hangs.
     let mut positions = vec![None; dirs.opened().len()];
     let mut described = Vec::with_capacity(dirs.opened().len());
     for dir in dirs.online().filter(|dir| !dir.hangs()) {

@@ -121,6 +121,7 @@ impl ReplicaMover {
                     Step::Copied(bytes) => {
                         wait = Duration::ZERO;
                         let pause = bytes as u64 * 1_000 / rate;
+                        // A result of false means that the thread must stop.
                         if !self.worker.alarm.pause(Duration::from_millis(pause.min(MAX_PAUSE_MS))) {
                             return;
                         }
@@ -204,6 +205,7 @@ fn replace(replica: &Replica, future: &Arc<FutureLog>) -> bool {
     }
     replica.with(|state| {
         let is_current = state.future.as_ref().is_some_and(|current| Arc::ptr_eq(current, future));
+        // If the move was canceled or the replica removed in the meantime, there is nothing left to do.
         let (true, Some(old)) = (is_current, &state.log) else { return true };
         let from = Arc::clone(&replica.location().dir);
         if from.hangs() || replica.is_ineligible() {
@@ -214,6 +216,7 @@ fn replace(replica: &Replica, future: &Arc<FutureLog>) -> bool {
         state.future = None;
         replica
             .set_location(LogLocation { dir: Arc::clone(&future.dir), reader: Arc::clone(&future.reader) });
+        // If the data loss flag still has to be persisted, the new directory must now retry that write.
         future.dir.store_retry.retry_unless(!state.partition.awaits_store());
         if let (Some(old), Some(old_log_path)) = (old, old_log_path) {
             from.fail_on_error(from.storage.remove_replaced(old, old_log_path));

@@ -31,6 +31,7 @@ impl Waiter {
             return;
         }
         let before = self.missing.fetch_sub(bytes, Ordering::AcqRel);
+        // Only the call that supplies the last missing byte wakes the request.
         if before > 0 && before <= bytes {
             self.waker.wake();
         }

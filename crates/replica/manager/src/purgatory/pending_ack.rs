@@ -120,6 +120,7 @@ impl PendingAck {
                 }
             };
             if tokio::time::timeout(timeout, all).await.is_err() {
+                // These appends only wait for the local sync, which has no timeout.
                 for pending_ack in pending_acks.iter().filter(|pending_ack| pending_ack.is_replicated()) {
                     pending_ack.done().await;
                 }

@@ -136,6 +136,7 @@ impl AlterPartitionManager {
     /// that it does not delay the others.
     fn replica_or_postpone(&self, id: TopicPartitionId) -> Option<Arc<Replica>> {
         let replica = self.registry.by_id(id)?;
+        // The empty closure only tests whether the replica's locks can be taken.
         if replica.with_unless(DiskState::Stalled, |_| ()).is_none() {
             self.proposals.lock().insert(id);
             return None;
@@ -212,6 +213,7 @@ async fn run(
         let proposals: Proposals =
             broker_epoch.map(|_| strong.take().into_iter().collect()).unwrap_or_default();
         drop(strong);
+        // Wait if the broker is not registered yet, or if there is nothing to send.
         let broker_epoch = if proposals.is_empty() { None } else { broker_epoch };
         let Some(broker_epoch) = broker_epoch else {
             signal.notified().await;

@@ -82,6 +82,7 @@ impl LeaderlessPartitions {
             // The heartbeat must not wait for a disk, so a later heartbeat carries this report.
             let report = replica.peek_unless(DiskState::Stalled, |state| state.partition.report());
             let Some(report) = report else { return true };
+            // Only a partition without a leader has a report. The others are removed from the set.
             report.map(|report| reports.push((*id, report))).is_some()
         });
         reports

@@ -108,6 +108,7 @@ impl SharePartition {
         let mut previous_end = 0;
         for acknowledgement in acknowledgements.iter().filter(|one| one.offsets.end > self.records.start()) {
             self.check(member, acknowledgement)?;
+            // Reject a range that overlaps the previous one, because it would acknowledge a record twice.
             if acknowledgement.offsets.start
                 < std::mem::replace(&mut previous_end, acknowledgement.offsets.end)
             {
@@ -149,6 +150,7 @@ impl SharePartition {
                 format!("Batch record not found. The {which} offset in request is past acquired records.");
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));
         }
+        // Count down the records that the member holds. Any that remain are inactive, and thus not acquired.
         let mut unheld = offsets.end - offsets.start.max(self.records.start());
         for (range, entry) in self.records.active_within(offsets.clone()) {
             match entry.lock() {

@@ -197,6 +197,7 @@ impl SharePartition {
             return None;
         };
         let known_end = self.keys.as_ref().map(|keys| keys.known_end.max(from));
+        // Keys are needed if the window has records whose keys are unknown, or if it may admit new records.
         let keys_from = known_end.filter(|end| *end < self.records.end() || self.remaining_capacity() > 0);
         // librdkafka never acknowledges a transaction marker that arrives without records, so the marker
         // would stay open until it reaches the delivery limit.
@@ -208,6 +209,7 @@ impl SharePartition {
     /// acquired, in which case the batch must be sent to the member.
     pub fn offer(&mut self, fetch: &mut Acquisition, request: BatchRequest, batch: &OfferedBatch) -> bool {
         fetch.cursor = batch.offsets.end.max(request.from.saturating_add(1));
+        // Finish the offsets that have nothing to deliver: a gap before the batch, and all of a hidden batch.
         let first_record = if batch.is_hidden { batch.offsets.end } else { batch.offsets.start };
         if request.from < first_record {
             self.skip(request.from..first_record);
@@ -228,6 +230,7 @@ impl SharePartition {
         if let Some(keys) = &batch.keys {
             self.learn_keys(request.from, keys);
         }
+        // Lock the deliverable records of the batch, but none whose key is still unknown.
         let end = self.keys.as_ref().map_or(Offset::MAX, |keys| keys.known_end).min(batch.offsets.end);
         let active = self.records.active_within(batch.offsets.start.max(request.from)..end);
         let deliverable = active.filter(|(_, entry)| entry.is_deliverable());
@@ -243,6 +246,7 @@ impl SharePartition {
                 fetch.remaining = 0;
                 break;
             }
+            // Unless the record limit is exact, the fetch may exceed it in order to take the whole range.
             let is_exact = fetch.mode == AcquireMode::Records || fetch.suspect_delivery_count.is_some();
             let taken = if is_exact { fetch.remaining.min(max_records) } else { max_records };
             if taken <= 0 {
@@ -268,6 +272,7 @@ impl SharePartition {
             entry.is_deliverable()
                 && self.acquirable(offsets.start, entry.delivery_count, follows_records) > 0
         });
+        // The first deliverable record is a redelivery that must wait for a free lock, so the fetch ends.
         if deliverable.as_ref().is_some_and(|(_, entry)| self.lacks_lock(entry.delivery_count)) {
             return None;
         }
@@ -284,11 +289,14 @@ impl SharePartition {
     /// Returns the delivery count from which fetches of the record at `offset` are narrowed to fewer records.
     fn narrowing_threshold(&self, offset: Offset) -> i16 {
         let limit = self.settings.delivery_limit;
-        // With a low delivery limit, the threshold would already apply to the second delivery. Kafka never
-        // narrows that one, and its tests rely on this for released records. The exception is safe for them,
-        // because a record that was explicitly released has not crashed its consumer. It is not made for
-        // records whose lock expired or whose session closed (those below `unacknowledged_end`), nor for
-        // groups with a retry backoff or per-key ordering.
+        // The threshold is half of the delivery limit, rounded up. With a low limit, it would already apply
+        // to the second delivery. Kafka never narrows that one, and its tests rely on this for released
+        // records. Ottla follows Kafka there, because a record that was explicitly released has not crashed
+        // its consumer.
+        //
+        // The second delivery can still be narrowed in two cases. One is a record whose lock may have expired
+        // or whose session may have closed, which is any record below `unacknowledged_end`. The other is a
+        // group with a retry backoff or per-key ordering.
         let narrows_second = self.settings.lets_records_wait() || offset < self.unacknowledged_end;
         (limit - limit / 2).max(if narrows_second { 1 } else { 2 })
     }
@@ -311,6 +319,8 @@ impl SharePartition {
             return;
         }
         if fetch.mode == AcquireMode::Records && self.keys.is_none() {
+            // With an exact limit, take no more than the free capacity plus the part of the batch that is
+            // already in the window.
             fetch.remaining = fetch.remaining.min(capacity + (stats.end - batch.start.max(stats.start)));
         }
         self.records.extend_to(batch.end.min(stats.end.saturating_add(self.batch_capacity())));
@@ -335,6 +345,7 @@ impl SharePartition {
                 let open_range = self.records.at(offset).filter(|(_, entry)| entry.is_open());
                 open = open_range.map_or(0..0, |(offsets, _)| offsets.clone());
             }
+            // `add` returns true if an earlier open record has the same key.
             if open.contains(&offset) && keys.add(offset, hash) {
                 blocked.push(offset);
             }
@@ -357,6 +368,7 @@ impl SharePartition {
         }
         let is_last = self.must_be_alone(offset, count);
         fetch.is_last_attempt = is_last;
+        // Remember the whole range of suspects, so that later fetches compute their share from the same size.
         if !self.suspected.contains(&offset) {
             self.suspected = self.records.at(offset).map_or(0..0, |(offsets, _)| offsets.clone());
         }

@@ -37,6 +37,8 @@ impl SharePartition {
         let random = (ctx.rng)();
         let mut extended = BTreeSet::new();
         self.records.end_waits(now);
+        // First extend the due locks that have not reached `max_lock_ms`. Those that are still due then
+        // expire.
         self.records.update_active(ALL, |entry| match &entry.state {
             State::Held(lock) if lock.until <= now => {
                 let until =

@@ -166,6 +166,7 @@ impl Records {
         offsets: Range<Offset>,
         change: impl FnMut(&Entry) -> Option<Entry>,
     ) -> Vec<Range<Offset>> {
+        // The empty range selects nothing from the inactive map.
         self.replace(offsets, 0..0, change)
     }
 
@@ -215,6 +216,7 @@ impl Records {
         self.update_active(self.unstored(), |it| {
             (it.write_status == from).then(|| Entry { write_status, ..it.clone() })
         });
+        // Shrink `unstored` to the changes that are still not persisted.
         let left = self
             .active_within(self.unstored())
             .filter(|(_, entry)| entry.write_status != WriteStatus::Stored);

@@ -109,6 +109,8 @@ impl SharePartition {
             self.keys.as_ref().and_then(|keys| keys.blocking_records().max_by_key(|(_, waiting)| *waiting));
         let has_failed = |offset| self.records.at(offset).is_some_and(|(_, entry)| entry.has_failed());
         let (capacity, limit) = self.tightest_limit();
+        // A full window is not reported if a finished record is about to be persisted, or if a fetch could
+        // still acquire a record.
         let advances = count(|entry| matches!(entry.state, State::Finished(_))) > 0
             || self
                 .records

@@ -58,6 +58,7 @@ impl LoadedSharePartition {
             Some((write?, std::mem::take(&mut state.unwritten)))
         };
         let mut backoff = BACKOFF;
+        // The loop ends when nothing is left to write, or when the share partition is closed.
         while let Some((write, confirmations)) = self.change(next).flatten() {
             let result = self.store(write).await;
             let end = |state: &mut State| {

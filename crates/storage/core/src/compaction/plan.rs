@@ -61,13 +61,16 @@ pub struct DirtyRange {
 pub fn assess(log: &LogSummary<'_>, limits: &CleaningLimits, now: Millis) -> Option<DirtyRange> {
     debug_assert!(log.segments.is_sorted_by_key(|segment| segment.base), "the segments ascend");
     let (active, sealed) = log.segments.split_last()?;
+    // A cleaner checkpoint outside the log is invalid, in which case the whole log is dirty.
     let first_dirty =
         log.cleaned_to.filter(|to| (log.log_start..=log.log_end).contains(to)).unwrap_or(log.log_start);
+    // The index of the segment that contains the first dirty offset.
     let dirty = sealed.partition_point(|segment| segment.base <= first_dirty).saturating_sub(1);
     let too_young = |segment: &SegmentSummary| {
         limits.min_lag_ms > 0 && segment.max_timestamp > now.0.saturating_sub(limits.min_lag_ms)
     };
     let end_of = |index: usize| sealed.get(index + 1).map_or(active.base, |next| next.base);
+    // Count the dirty segments up to the first one that is too young or extends past the last stable offset.
     let cleanable = sealed[dirty..]
         .iter()
         .enumerate()

@@ -122,7 +122,9 @@ impl RecordDecision {
 pub struct Cleaning {
     map: OffsetMap,
     first_dirty: Offset,
+    /// The transaction state of the first pass.
     indexed: Transactions,
+    /// The transaction state of the second pass.
     cleaned: Transactions,
     params: CleaningParams,
     filter: BatchFilter,
@@ -262,6 +264,7 @@ impl Cleaning {
         self.stats.records_read += u64::from(header.records_count.unsigned_abs());
         let may_remove = !self.keeps_deletions;
         let epoch = header.partition_leader_epoch;
+        // The first batch of a leader epoch keeps its header if deletions are kept (see `keep_deletions`).
         let keeps_header = self.epoch.replace(epoch) != Some(epoch) && self.keeps_deletions;
         // The delete horizon is the time from which a batch's tombstones or marker may be removed. An earlier
         // cleaning has written it into the header (KIP-534).
@@ -291,6 +294,8 @@ impl Cleaning {
             }
             Some(key) => RecordDecision::StaysIfLast(hasher.hash(key), record.offset),
         };
+        // The filter calls `decide` for each record, and then the closure for a group of decisions at a time,
+        // so that their map lookups can be prefetched. The closure returns a bit mask of the records to keep.
         let choice = params.readable(filter.choose(header, payload, limit, decide, |decisions| {
             map.prefetch(decisions.iter().filter_map(RecordDecision::key));
             kept_bits(decisions.iter().map(|decision| match decision {
@@ -299,6 +304,7 @@ impl Cleaning {
                 RecordDecision::StaysIfLast(key, offset) => map.get(*key).is_none_or(|last| *offset >= last),
             }))
         }))?;
+        // A record is larger than `record_limit`, so the batch stays as it is.
         let Some(choice) = choice else {
             *has_oversized_batch = true;
             return Ok(BatchOutcome::Unchanged);

@@ -55,6 +55,7 @@ impl Transactions {
         if marker == TransactionOutcome::Commit {
             return !self.committed.remove(&producer);
         }
+        // The flag is true if the pass has seen a batch of the aborted transaction.
         match self.aborted(producer, offset).copied() {
             Some((_, true)) => false,
             Some((ended, false)) => {

@@ -140,6 +140,7 @@ impl ProducerMap {
             self.blocks.insert(id, block);
         }
         let found = self.blocks.range_mut(..=id).next_back();
+        // Start a new block if there is none, or if the id lies beyond the end of a full one.
         let Some((&key, block)) = found.filter(|(_, block)| id <= block.last || block.bytes.len() < FULL)
         else {
             self.add_block(&[(id, state.clone())]);
@@ -151,6 +152,7 @@ impl ProducerMap {
         self.size -= block.size();
         block.write(byte_range, id, state);
         self.size += block.size();
+        // Split a block that has grown too large. `add_block` counts its entries again.
         if block.bytes.len() >= 2 * FULL {
             let entries: Vec<_> = block.entries().collect();
             self.len -= entries.len();

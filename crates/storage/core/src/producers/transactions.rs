@@ -82,6 +82,7 @@ impl Transactions {
     ) -> AbortedTransaction {
         self.open.remove(&first_offset);
         self.unreplicated.insert(first_offset, last_offset);
+        // Merge the two oldest entries into one, with the earlier first offset and the later marker.
         if self.unreplicated.len() > MAX_UNREPLICATED
             && let (Some((first, a)), Some((_, b))) =
                 (self.unreplicated.pop_first(), self.unreplicated.pop_first())

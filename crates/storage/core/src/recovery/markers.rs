@@ -227,6 +227,8 @@ impl LostMarkers {
     pub fn decide(mut self, outcomes: &KnownOutcomes) -> SyntheticMarkers {
         self.reach(Offset::MAX);
         let mut by_gap = Vec::new();
+        // Both collections identify a transaction by the offset of its last surviving batch. One that gets no
+        // marker in a gap may still get one in a later gap.
         let mut ended = BTreeSet::new();
         let mut undecided = BTreeMap::new();
         for (gap, all) in self.gaps.iter().zip(&self.at_gaps) {
@@ -235,6 +237,7 @@ impl LostMarkers {
                 .filter_map(|(id, open)| Some((open.needed_marker(*id, gap.end, outcomes)?, *id, open)))
                 .collect();
             due.sort_by_key(|((_, reason), ..)| *reason);
+            // Assign offsets from the end of the gap backward, to the most important markers first.
             let mut free = gap.clone();
             let mut markers = Vec::new();
             for ((outcome, reason), id, open) in due {

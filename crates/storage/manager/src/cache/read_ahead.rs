@@ -72,6 +72,7 @@ impl ReadAheadBudget {
             (left > 0 || must_advance).then(|| wanted.min(left.max(min_grant)))
         };
         let add = |used| Some(used + granted(used)?);
+        // Both outcomes carry the previous usage, from which the size of the lease is computed again below.
         let (Ok(used) | Err(used)) = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
         if used.saturating_add(wanted) > self.limit {
             *self.scarce_until.lock() = now + SCARCE_FOR;

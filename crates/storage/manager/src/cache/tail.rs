@@ -129,6 +129,7 @@ impl<L> TailCache<L> {
         let pinned = pin.map_or(0, |pin| {
             if batches.iter().any(|batch| batch.size_in_bytes() > COPY_MAX) { pin.bytes() } else { 0 }
         });
+        // One append may use at most a quarter of the budget, including the network buffer that it would pin.
         if bytes.max(pinned) > self.budget / 4 {
             return None;
         }
@@ -136,6 +137,7 @@ impl<L> TailCache<L> {
         let (chunk, chunk_guard) = &mut *self.chunk.lock();
         for batch in batches {
             let copied = batch.size_in_bytes() <= COPY_MAX;
+            // A small batch is copied into the chunk as a whole. Of a large one, only the header is copied.
             let len = if copied { batch.size_in_bytes() } else { batch.head.len() };
             if chunk.capacity() - chunk.len() < len {
                 *chunk = BytesMut::with_capacity(CHUNK);
@@ -149,6 +151,7 @@ impl<L> TailCache<L> {
             prepared.own_bytes += len + OVERHEAD;
             let rest = if copied { Bytes::new() } else { batch.payload.clone() };
             let pin = if copied { None } else { pin };
+            // A pin counts the whole network buffer once. Without a pin, the payload is counted by itself.
             let rest_guard = match pin {
                 Some(pin) => Some(Arc::clone(pin.count(&self.accounting))),
                 None => {

@@ -173,6 +173,7 @@ impl SegmentRewrite {
         let dir = shared
             .files
             .with_descriptor_retry(|| File::open(&dir).map_err(StorageError::io("open", &dir)))?;
+        // From here on, the checkpoint describes neither the old segments nor the new one.
         checkpoint::write_before_replacement(&reader, &self.range())?;
         let swap = path.with_extension("swap");
         fs::rename(path, &swap).map_err(StorageError::io("rename", path))?;
@@ -210,6 +211,7 @@ impl SegmentRewrite {
             state.segments.splice(position..position + self.old.len(), [segment]);
             state.corruption.retain(|corruption| !self.range().contains(&corruption.segment));
             state.file_generation = state.file_generation.wrapping_add(1);
+            // Drop the replaced batches from the tail cache, which would otherwise serve removed records.
             while state.tail.front().is_some_and(|batch| batch.base < self.end()) {
                 state.tail.pop_front();
             }
@@ -218,8 +220,9 @@ impl SegmentRewrite {
         // through the old handle. The old files are therefore removed by their `.deleted` names.
         let old = self.old.iter().map(|old| OldSegment::new(reader, &old.handle)).collect();
         sync_names()?;
-        // Sync the checkpoint, without rewriting the log start offset. If it cannot be written, startup
-        // verifies the new segment until a later checkpoint covers it.
+        // Write the checkpoint without the log start offset (`false`), and sync it (`true`). A full disk or a
+        // lack of file descriptors is ignored, because startup then verifies the new segment until a later
+        // checkpoint covers it.
         checkpoint::write_one(reader, false, true).or_else(StorageError::unless_temporary)?;
         Ok(old)
     }

@@ -159,6 +159,7 @@ impl SealedSegment {
             let got = self.read_step(&file, position + filled as u64, step, filled, buffer)?;
             throttle.on_transferred(got)?;
             filled += got;
+            // Find the length of the complete batches at the beginning of the buffer.
             let mut len = 0;
             while let Some(header) = self.header(position + len as u64, &buffer[len..filled])? {
                 if header.size_in_bytes() > filled - len {
@@ -181,6 +182,7 @@ impl SealedSegment {
                 if each(chunk)?.is_break() {
                     return Ok(false);
                 }
+                // Move the incomplete batch to the front, where the next read completes it.
                 buffer.copy_within(len..filled, 0);
                 position += len as u64;
                 filled -= len;

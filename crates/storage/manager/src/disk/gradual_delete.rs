@@ -43,6 +43,7 @@ pub(crate) fn remove_dir(
                 .iter()
                 .find(|(in_use, _)| *in_use == base)
                 .map_or_else(Weak::new, |(_, file)| file.clone());
+            // The directory has been renamed, so any segment file in it may be truncated (`|_| true`).
             open_if_unused(&entry.path(), &in_use, |_| true)
                 .iter()
                 .for_each(|file| shorten(file, is_gradual));

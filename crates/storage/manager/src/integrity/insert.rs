@@ -58,6 +58,8 @@ impl Log {
             .all(|it| segment.add_batch(&mut index, &it.header, self.config.index_interval_bytes));
         let _locks = (reader.shared.checkpointing.lock(), reader.syncing.lock());
         let end = batches.last().map(|last| last.header.next_offset());
+        // The segment that will follow the new one. An empty segment at `base` does not count, because it is
+        // replaced.
         let is_next = |other: &&Segment| other.base > base || (other.base == base && other.size > 0);
         let next = reader.state.read().segments.iter().find(is_next).map(|next| next.base);
         if !fits || end != next {

@@ -62,6 +62,7 @@ impl Log {
         let (end, producers) =
             snapshot.and_then(|(end, bytes)| Some((end, decode(&bytes)?))).unwrap_or_default();
         let mut outcomes = KnownOutcomes { end, producers, stored: Vec::new() };
+        // Add the stored aborted transactions that span each offset whose outcome is in question.
         for offset in lost.offsets() {
             outcomes.stored.extend(reader.aborted(offset..offset + 1, stored_end)?);
         }

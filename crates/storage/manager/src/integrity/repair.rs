@@ -80,6 +80,8 @@ impl LogReader {
         if is_intact || (bytes != local && block.has_intact_headers(&bytes)) {
             self.overwrite(view, block, &bytes)?;
         }
+        // If the block is still corrupt although every span was copied, the other replica has different
+        // bytes.
         Ok(match copied {
             _ if is_intact => RepairResult::All,
             RepairResult::All => RepairResult::ContentDiffers,
@@ -98,6 +100,8 @@ impl LogReader {
         let path = self.segment_path(view.handle.base);
         file.write_all_at(bytes, block.bytes.start).map_err(StorageError::io("repair", &path))?;
         self.correct_file_time(view.handle.base);
+        // `watch` flags the sync in the lock file, so that the next startup distrusts the page cache if it
+        // fails.
         let synced =
             self.shared.sync_failure.watch(|| file.sync_data().map_err(StorageError::io("sync", &path)));
         // After a failed sync, unsynced appends to this file may be lost.
@@ -117,6 +121,7 @@ fn fill(block: &mut [u8], (span, offsets): Span, source: &mut RepairSource<'_>) 
             copied = RepairResult::NoCopy;
             batches(&block[at..]).next().map_or_else(Bytes::new, |(_, local)| Bytes::copy_from_slice(local))
         });
+        // Copy the valid batches that fit into the span. The outer loop ends if there are none.
         let before = at;
         for (header, batch) in batches(&fetched).take_while(has_valid_crc) {
             if at + batch.len() > span.end {
@@ -151,6 +156,7 @@ impl Log {
                 continue;
             }
             let old = reader.open_segment(&view.handle);
+            // If the deleted file can no longer be read, the new file stays empty.
             let created = File::create(&path).and_then(|mut new| {
                 old.map_or(Ok(0), |old| (&*old).rewind().and_then(|()| io::copy(&mut &*old, &mut new)))?;
                 new.sync_data()

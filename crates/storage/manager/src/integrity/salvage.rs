@@ -208,6 +208,7 @@ impl Log {
             self.roll()?;
         }
         self.flush()?;
+        // A list with only the segment at `base`.
         let old = self.reader.sealed_segments(base + 1).split_off(self.reader.state.read().segment_of(base));
         let end = old.first().map_or(base, |old| old.end());
         let mut new = SegmentRewrite::begin(&old, self.config.index_interval_bytes)?;

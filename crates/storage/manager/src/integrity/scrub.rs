@@ -74,6 +74,7 @@ impl LogReader {
                 self.with_index(&view, |index| index.blocks(base, start..start + step).collect())?;
             let Some(last) = run.last() else { return Ok(Some(ScrubStep { bytes: 0, next: view.end })) };
 
+            // `O_DIRECT` reads whole pages, so begin at the page boundary before the first block.
             let skipped = (start % PAGE) as usize;
             let len = skipped + run.iter().map(Block::len).sum::<usize>();
             let out = aligned(buffer, len);

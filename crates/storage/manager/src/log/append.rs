@@ -64,6 +64,7 @@ impl Log {
     ) -> Result<AppendInfo, StorageError> {
         assert!(!batches.is_empty(), "an append needs a batch");
         self.check_order(batches)?;
+        // Each iteration writes the batches that fit into one segment, and adds them to the result.
         let mut left = batches;
         let mut all: Option<AppendInfo> = None;
         while !left.is_empty() {
@@ -127,6 +128,8 @@ impl Log {
         let config = &self.config;
         let state = self.reader.state.read();
         let active = state.active();
+        // The segment's age for `segment.ms`. As in Kafka, it is measured in record timestamps if the first
+        // batch has one.
         let waited = if active.first_timestamp == NO_TIMESTAMP {
             self.reader.shared.clock.wall().0.saturating_sub(active.created)
         } else {
@@ -178,6 +181,7 @@ impl Log {
         }
         // Without this lock, compaction could replace the segment by a shorter one meanwhile.
         let _sync = self.reader.syncing.lock();
+        // The segment before the active one.
         let sealed = self.reader.views().iter().rev().nth(1).cloned();
         let Some(sealed) = sealed else { return Ok(()) };
         let file = self.reader.open_segment(&sealed.handle)?;
@@ -217,8 +221,8 @@ impl Log {
             let state = self.reader.state.read();
             (Arc::clone(&state.active().handle), state.active().size)
         };
-        // If the file was deleted, this creates it again, and verification later reports its earlier batches
-        // as corrupt.
+        // `true` creates a missing file. If the segment's file was deleted, verification later reports its
+        // earlier batches as corrupt.
         let file = shared.files.get(&handle, true, || self.reader.segment_path(handle.base))?;
         if position == 0 {
             self.begin_file(&file)?;
@@ -236,6 +240,8 @@ impl Log {
         }
         shared.background.record_append(shared.clock.monotonic().saturating_sub(began));
         shared.write_behind.record_append(&handle, bytes);
+        // Retention uses the file's modification time for records without timestamps, so that time must be
+        // right.
         if batches[0].header.max_timestamp == NO_TIMESTAMP {
             self.reader.correct_file_time(handle.base);
         }
@@ -264,6 +270,8 @@ impl Log {
     /// Makes written batches visible to readers.
     fn publish(&self, batches: &[StampedBatch], bytes: usize, pin: Option<&BufferPin>) {
         let shared = &self.reader.shared;
+        // `tail` is the in-memory cache of the newest batches. `None` means that these batches are too large
+        // for it, and because it must have no gaps, the log's cached batches are then dropped.
         let prepared = shared.tail.prepare(batches, bytes, pin);
         let mut own_bytes = None;
         let log_end = {

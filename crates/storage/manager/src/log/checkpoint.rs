@@ -257,6 +257,7 @@ pub(crate) fn stage(reader: &LogReader, state: &LogState, changes: &mut Changes<
         entries: state.index.len(),
         generation: state.index.generation(),
     };
+    // The snapshot version that the index store will have after the commit.
     let snapshots = if fits { snapshots.version } else { snapshots.stored_version };
     PendingCheckpoint { stored, snapshots, sealed, checkpoint }
 }
@@ -329,6 +330,8 @@ pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Re
     let pending = {
         let state = reader.state.read();
         if log_start {
+            // A tiered log also stores the producers before its log start. The callers that write such a log
+            // start have made that snapshot the latest one.
             let at_start = if state.remote_start.is_some() { state.snapshots.latest.as_ref() } else { None };
             let producers = at_start.map(|(_, producers)| producers.clone()).unwrap_or_default();
             LogStart::of(&state, producers).put(reader, &mut changes);
@@ -370,8 +373,8 @@ pub(crate) fn write_before_replacement(
 }
 
 /// Updates `leader-epoch-checkpoint`. Recovery can read the epochs of local records from their batches, so
-/// the file is only synced if the log has records in remote storage. If the store is lost, the epochs in this
-/// file are the only sign that those records exist.
+/// the file is only synced if the log has records in remote storage. If the index store is lost, the epochs
+/// in this file are the only sign that those records exist.
 pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), StorageError> {
     // A truncation and a checkpoint may write the file concurrently, and the older content must not replace
     // the newer.
@@ -402,6 +405,7 @@ pub(crate) fn leave_kafka_snapshot(reader: &LogReader) -> Result<(), StorageErro
         let is_there = reader.path().join(names::kafka_snapshot(reader.log_start())).exists();
         return if is_there { Ok(()) } else { reader.leave_remote_snapshot() };
     }
+    // No file is needed if the log is empty, or if no producer with an id has ever written to it.
     let (start, none_ever) = {
         let state = reader.state.read();
         let none = state.snapshots.covers_log_end

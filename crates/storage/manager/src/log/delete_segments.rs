@@ -85,8 +85,8 @@ impl Log {
             return Ok(());
         }
         self.seal_active(self.log_end())?;
-        // Create the file now, because even an empty one shows where the log begins, also to a Kafka broker
-        // that takes the directory over.
+        // Create the file now (`true`), because even an empty one shows where the log begins, also to a Kafka
+        // broker that takes the directory over.
         let handle = Arc::clone(&self.reader.state.read().active().handle);
         self.reader.shared.files.get(&handle, true, || self.reader.segment_path(handle.base)).map(drop)
     }
@@ -142,6 +142,8 @@ impl LogReader {
             (state.log_start, state.tail_truncations)
         };
         self.shared.sync_store()?;
+        // Segments are about to be deleted, so a tiered log needs a producer snapshot in Kafka's format at
+        // its new start. An error is ignored if the log was removed meanwhile.
         if self.state.read().segment_of(start) > 0 && !self.is_removed() {
             self.leave_remote_snapshot()
                 .or_else(|error| if self.is_removed() { Ok(()) } else { Err(error) })?;
@@ -152,6 +154,8 @@ impl LogReader {
             return Ok(());
         }
         if self.state.read().remote_start.is_some() {
+            // If the index store is lost, only `leader-epoch-checkpoint` shows that remote records exist. A
+            // full disk must not prevent the deletion, so transient errors are ignored.
             checkpoint::write_epochs(self).or_else(StorageError::unless_temporary)?;
         }
         let Some(last) = self.detach_oldest_segments(start, detached_segments)? else { return Ok(()) };
@@ -202,6 +206,7 @@ impl LogReader {
             let state = self.state.read();
             (state.aborted_end, state.segments[0].base)
         };
+        // Delete the aborted transactions whose markers were in the removed segments.
         if aborted_end > dropped[0].base {
             let [from, to] = [0, first].map(|offset| names::aborted_key(self.partition(), offset));
             changes.delete_range(Family::Index, &from, &to);

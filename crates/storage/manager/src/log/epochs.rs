@@ -8,6 +8,7 @@ pub(crate) fn assign(epochs: &mut Vec<(LeaderEpoch, Offset)>, epoch: LeaderEpoch
     if epoch < 0 || start < 0 {
         return false;
     }
+    // The epoch is already the latest one, and keeps its earlier start.
     if let Some(&(last, last_start)) = epochs.last()
         && (last, last_start) <= (epoch, start)
         && last == epoch

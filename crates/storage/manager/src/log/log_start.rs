@@ -161,6 +161,7 @@ impl LogStart {
     /// shows that no earlier segment is missing.
     pub(crate) fn write_kafka_snapshot(&self, reader: &LogReader) -> Result<(), StorageError> {
         let path = reader.path().join(names::kafka_snapshot(self.offset));
+        // The file is only synced for a log with remote records.
         let is_needed = self.remote.is_some();
         reader
             .shared
@@ -177,6 +178,8 @@ impl LogStart {
         state.epochs_changed |= self.remote.is_some() && state.remote_start.is_none();
         state.remote_start = self.remote.as_ref().map(|remote| remote.start);
         if let Some(remote) = &self.remote {
+            // Begin with the epochs of the remote records, and add the local epochs that are newer than all
+            // of them.
             state.epochs.clone_from(&remote.epochs);
             for &(epoch, start) in
                 before.iter().filter(|(epoch, _)| remote.epochs.iter().all(|(old, _)| old < epoch))
@@ -212,8 +215,9 @@ impl LogReader {
         LogStart::read(&self.shared.store, self.partition(), self.topic_id())
     }
 
-    /// Writes a producer snapshot in Kafka's format at the log start, if the log has remote records. If the
-    /// disk is full, the next deletion or a clean shutdown tries again.
+    /// Writes a producer snapshot in Kafka's format at the log start, if the log has remote records. A full
+    /// disk is not an error, because the snapshot is written again at the next deletion of segments or at a
+    /// clean shutdown.
     pub(crate) fn leave_remote_snapshot(&self) -> Result<(), StorageError> {
         if self.state.read().remote_start.is_none() {
             return Ok(());

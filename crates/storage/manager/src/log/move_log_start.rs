@@ -89,6 +89,8 @@ impl Log {
         if starts(&self.reader.state.read()) == (start, remote_start) {
             return Ok(Ok(()));
         }
+        // The source is tiered, so copy its whole entry, which has the remote leader epochs and the
+        // producers. The entry is skipped while its offset is outside this log.
         let entry = source.stored_start()?.map(|entry| LogStart { offset: entry.offset.max(start), ..entry });
         Ok(match entry.filter(|entry| (self.log_start()..=self.log_end()).contains(&entry.offset)) {
             Some(entry) => self

@@ -140,6 +140,8 @@ impl ProducerSnapshots {
     pub(crate) fn keep_synced(&mut self, before: Self) {
         let offset = |slot: &Option<(Offset, Bytes)>| slot.as_ref().map(|(offset, _)| *offset);
         let is_replaced = offset(&before.latest) < offset(&self.latest);
+        // Keep the synced snapshot only if it was not forgotten during the sync, is no longer the latest one,
+        // and is newer than the current `synced`.
         if before.resets == self.resets && is_replaced && offset(&before.latest) > offset(&self.synced) {
             self.synced = before.latest;
             self.version = self.version.wrapping_add(1);

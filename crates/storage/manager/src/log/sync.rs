@@ -46,6 +46,7 @@ impl LogReader {
         let files: Result<Vec<_>, StorageError> = handles
             .iter()
             .map(|handle| {
+                // A missing file is created again, unless the whole log was removed.
                 self.shared.files.get(handle, !self.is_removed(), || self.segment_path(handle.base))
             })
             .collect();
@@ -94,6 +95,8 @@ impl LogReader {
         files: &[Arc<File>],
         sync_dir_entries: bool,
     ) -> Result<(), StorageError> {
+        // `watch` flags the sync in the lock file, so that the next startup distrusts the page cache if it
+        // fails.
         self.shared.sync_failure.watch(|| {
             handles.iter().zip(files).try_for_each(|(handle, file)| {
                 rustix::fs::fdatasync(&**file)
@@ -124,6 +127,7 @@ impl LogReader {
         file_cache
             .with_descriptor_retry(|| text::sync_data_if_there(&path.join(names::PARTITION_METADATA)))?;
         file_cache.with_descriptor_retry(|| text::sync_path(&path))?;
+        // Sync the log directory too, unless another log has already done so since the last log was created.
         self.shared.dir_sync.sync(|| file_cache.with_descriptor_retry(|| text::sync_path(&self.shared.path)))
     }
 }

@@ -59,6 +59,8 @@ impl Log {
         let syncing = self.reader.syncing.lock();
         // Find the truncation point under the locks, because retention and compaction also change the
         // segments.
+        // Removing all segments is a full truncation, which would also drop the remote records. A tiered log
+        // that is truncated exactly to its local start must keep them.
         let keeps_remote = self.remote_start().is_some() && offset == self.log_start();
         if offset <= self.reader.state.read().segments[0].base && !keeps_remote {
             drop((checkpointing, syncing));
@@ -91,8 +93,11 @@ impl Log {
     fn sync_truncation(&self, file: Option<&File>) -> Result<(), StorageError> {
         if let Some(file) = file {
             let sync = || file.sync_data().map_err(StorageError::io("sync a segment of", self.reader.path()));
+            // `watch` flags the sync in the lock file, so that the next startup distrusts the page cache if
+            // it fails.
             self.reader.shared.sync_failure.watch(sync)?;
         }
+        // After a transient error, the directory stays marked as unsynced, and a later sync covers it.
         self.reader.sync_dir().or_else(StorageError::unless_temporary)
     }
 
@@ -126,13 +131,15 @@ impl Log {
         let shared = Arc::clone(&self.reader.shared);
         let checkpointing = shared.checkpointing.lock();
         let _sync = self.reader.syncing.lock();
+        // No segment remains, so `Offset::MIN` selects all of Kafka's index files.
         let stale_files = self.list_stale_kafka_files(Some(Offset::MIN), offset)?;
         self.lower_cleaned(offset)?;
-        // Write `leader-epoch-checkpoint`. Without that file and the store, recovery would expect the log to
-        // begin at 0.
+        // Have `leader-epoch-checkpoint` written. If that file is missing when the index store is lost,
+        // recovery expects the log to begin at 0.
         let mut new = LogState { epochs_changed: true, ..LogState::empty(offset, shared.clock.wall().0) };
         new.snapshots.latest = Some((offset, start.producers.clone()));
         start.apply_remote(&mut new);
+        // `true`: this is a full truncation.
         let old = self.change_state(checkpointing, true, |_| new)?;
         self.change_files(|| {
             self.remove_segments(&old.segments, true)?;
@@ -141,10 +148,12 @@ impl Log {
             if offset == 0 {
                 return Ok(());
             }
-            // An empty file shows where the log begins, even if the store is lost.
+            // Create an empty file (`true`), which shows where the log begins even if the index store is
+            // lost.
             let handle = Arc::clone(&self.reader.state.read().active().handle);
             let made = shared.files.get(&handle, true, || self.reader.segment_path(offset));
-            // The store knows the log start too, so the first append can create the file instead.
+            // A transient error is ignored, because the index store has the log start too, and the first
+            // append creates the file.
             made.map(drop).or_else(StorageError::unless_temporary)
         })
     }
@@ -155,6 +164,8 @@ impl Log {
         let cleaned = &self.reader.cleaned;
         let before = cleaned.fetch_min(offset, Ordering::Relaxed);
         if before > offset {
+            // Rewrite `cleaner-offset-checkpoint` unconditionally. If that fails, restore the offset in
+            // memory.
             let written = self.reader.shared.write_cleaned_if(|_| true);
             written.inspect_err(|_| cleaned.store(before, Ordering::Relaxed))?;
         }
@@ -288,6 +299,7 @@ fn state_after(old: &mut LogState, point: TruncationPoint, offset: Offset) -> Lo
     while tail.back().is_some_and(|batch| batch.next > offset) {
         tail.pop_back();
     }
+    // The cached batches must reach the log end without a gap.
     if tail.back().is_some_and(|batch| batch.next != offset) {
         tail.clear();
     }
@@ -332,6 +344,8 @@ impl LogReader {
         let base = view.handle.base;
         let mut index = self.with_index(&view, Index::clone)?;
         let mut kept = Segment::new(base, 0);
+        // Rewind the index to its last entry at or before `offset`, and then add the batches up to `offset`
+        // again.
         let floor = index.floor(index::relative(base, offset).unwrap_or(u32::MAX));
         let entry =
             floor.unwrap_or(index::Entry { relative: 0, position: 0, max_before: NO_TIMESTAMP, digest: 0 });
@@ -341,6 +355,7 @@ impl LogReader {
         if floor.is_some() && base + i64::from(entry.relative) < offset {
             self.walk(&view, (kept.size, SKIP_NONE), |_, _, header| {
                 let is_kept = header.next_offset() <= offset && kept.add_batch(&mut index, &header, interval);
+                // `Some` ends the walk.
                 Ok((!is_kept || header.next_offset() == offset).then_some(()))
             })?;
         }

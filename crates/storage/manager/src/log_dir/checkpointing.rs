@@ -50,6 +50,7 @@ impl LogDir {
         let mut report = CheckpointReport::default();
         let mut remaining = &dirty[..];
         let mut result = Ok(());
+        // Each iteration commits one RocksDB write batch of about `COMMIT_BYTES`.
         while !remaining.is_empty() {
             let mut changes = self.shared.store.changes();
             let mut staged = Vec::new();
@@ -57,6 +58,8 @@ impl LogDir {
             while let Some(reader) = remaining.split_off_first() {
                 reader.clear_dirty();
                 let state = reader.state.read();
+                // If the disk is too full for its producer snapshots, the log keeps its old checkpoint and
+                // stays dirty.
                 if !self.shared.has_room_for_producers(state.snapshots.unstored_bytes()) {
                     reader.mark_dirty();
                 } else if !reader.is_removed() && state.closed.is_none() {

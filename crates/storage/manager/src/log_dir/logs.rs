@@ -63,6 +63,7 @@ impl LogDir {
                 if !path.is_dir() {
                     return Err(StorageError::Exists { path });
                 }
+                // `None` means that the directory is left over from an interrupted creation.
                 if load::read_topic_id(&self.shared, &LogLocation::of(partition))?.is_some() {
                     return Err(StorageError::Exists { path });
                 }
@@ -107,6 +108,7 @@ impl LogDir {
         let file = path.join(names::PARTITION_METADATA);
         let text = text::partition_metadata_text(topic_id);
         let prepared = self.shared.forget_previous(partition).and_then(|()| {
+            // `false`: the file is not synced here, but by the first sync of the log.
             self.shared.files.with_descriptor_retry(|| text::replace(&file, text.as_bytes(), false))
         });
         prepared.inspect_err(|_| {

@@ -127,6 +127,7 @@ impl Log {
             files.iter().zip(ends).filter(|(file, end)| file.base < offsets.end && offsets.start < *end);
         overlapping
             .try_for_each(|(file, _)| {
+                // The segment that contains the first offset is copied, because the log may truncate it.
                 keep(&file.path, &stray.join(names::segment(file.base)), file.base > offsets.start)
             })
             .and_then(|()| text::sync_path(&stray))

@@ -64,10 +64,11 @@ impl Cleanup {
             file.set_len(torn.start).map_err(StorageError::io("truncate", &path))?;
         }
         if self.needs_empty_segment {
-            // An empty file shows where the log begins, even if the store is lost.
+            // An empty file shows where the log begins, even if the index store is lost.
             let path = reader.segment_path(log.log_start());
             fs::File::create(&path).map_err(StorageError::io("create", &path))?;
-            // Without this file and the store, recovery would expect the log to begin at 0.
+            // Also create `leader-epoch-checkpoint`, without a sync. If that file is missing when the index
+            // store is lost, recovery expects the log to begin at 0.
             text::replace(&reader.path().join(names::EPOCHS), text::epochs_text(&[]).as_bytes(), false)
                 .or_else(StorageError::unless_temporary)?;
         }

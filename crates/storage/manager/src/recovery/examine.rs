@@ -100,6 +100,7 @@ impl ExaminedLog {
     pub(crate) fn loss(&self, log_end: Offset) -> Option<LogLoss> {
         let planned = self.plan.loss;
         let mismatch = self.mismatched_segment.map(|_| LogLoss::Closed { end: log_end, missing: 0 });
+        // A loss that closes the log takes precedence over one that does not.
         planned.filter(|loss| loss.is_closed()).or(mismatch).or(planned)
     }
 
@@ -133,6 +134,7 @@ pub(crate) fn examine(
     let mut listing = partition_files::list(&dir)?;
     let stored = stored_checkpoint(shared, partition)?;
     let parsed = stored.as_deref().and_then(Checkpoint::from_bytes);
+    // If the checkpoint names another topic id, the id in `partition.metadata` may be corrupt.
     if parsed.as_ref().is_some_and(|known| known.topic_id != topic_id) && !topic_id.is_zero() {
         topic_id = repair_topic_id(&dir, &text::partition_metadata_text(topic_id), parsed.as_ref())?
             .unwrap_or(topic_id);
@@ -154,6 +156,7 @@ pub(crate) fn examine(
             &mut listing,
             &mut cleanup,
         )?;
+        // If older segments were adopted, they end where the checkpoint used to begin.
         restored_end = if known.segments[0].base < first { first } else { 0 };
     }
     let start = stored_log_start(shared, partition, start_entry.as_ref(), checkpoint.as_ref());
@@ -349,6 +352,8 @@ fn restore_remote(
 ) -> Result<Option<LogStart>, StorageError> {
     let offset = state.log_start;
     let is_same = entry.as_ref().is_some_and(|entry| entry.offset == offset);
+    // The stored entry is trusted if the log has a valid checkpoint. Without one, it is trusted if Ottla ran
+    // last and the entry matches the log start.
     if has_checkpoint || is_same && shared.last_shutdown.was_ottla() {
         entry.unwrap_or_default().apply_remote(state);
         return Ok(None);
@@ -369,6 +374,8 @@ fn restore_remote(
         new.producers = read_kafka_snapshot(&location.path(shared), offset)?;
     }
     let is_outdated = entry.is_some() && !is_same && !shared.last_shutdown.was_ottla();
+    // The new entry must be stored if Kafka has moved the log start, or if the old or the new entry has a
+    // remote prefix.
     Ok((is_outdated || new.remote.is_some() || remote_before.is_some()).then_some(new))
 }
 
@@ -378,6 +385,7 @@ fn restore_log_start(shared: &SharedDir, stored: Offset, state: &mut LogState, c
     if state.log_start > state.log_end {
         let files = state.segments.iter().filter(|segment| segment.size > 0);
         cleanup.removed.extend(files.map(|segment| (segment.base, "the log ends before its start offset")));
+        // Files with valid batches are removed, so only those without any still need to be truncated.
         cleanup.truncations.retain(|(_, torn)| torn.start == 0);
         cleanup.needs_empty_segment = true;
         *state = LogState::empty(state.log_start, shared.clock.wall().0);
@@ -414,6 +422,7 @@ fn restore_epochs(
             epochs::assign(&mut state.epochs, epoch, start);
         }
     }
+    // A crash or a shortened log can leave epochs that begin at or after the log end.
     if !clean {
         epochs::truncate_from_end(&mut state.epochs, state.log_end);
     }

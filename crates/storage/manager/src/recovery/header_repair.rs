@@ -53,6 +53,7 @@ pub(crate) fn restore(
     preceding: PrecedingBatch,
 ) -> io::Result<Option<BatchHeader>> {
     let Some(&stored) = scanner.bytes(position, BatchHeader::LEN)?.first_chunk() else { return Ok(None) };
+    // A header that was never completely written is a torn write, which must not be repaired.
     if stored == [0; BatchHeader::LEN] || scanner.may_be_unwritten(position, BatchHeader::CRC_FROM as u64)? {
         return Ok(None);
     }
@@ -89,6 +90,7 @@ pub(crate) fn restore(
             ),
             _ => (true, true),
         };
+        // The batch fits exactly between its neighbors, so it must begin where the preceding one ends.
         if next.base_offset == next_offset && agrees_on_offset {
             header.base_offset = preceding.end;
         }
@@ -116,11 +118,14 @@ fn true_length(
     let next_offset_bytes = next_offset.to_be_bytes();
     loop {
         let chunk = scanner.bytes(at, SEARCH_READ_BYTES)?;
+        // The next batch begins with its base offset, so each occurrence of `next_offset` is a possible end
+        // of this batch. The first position is skipped, so that the search always advances.
         let candidate = chunk
             .windows(next_offset_bytes.len())
             .skip(1)
             .position(|bytes| bytes == next_offset_bytes)
             .map(|index| index + 1);
+        // Without a candidate, consecutive reads overlap, because the offset's bytes may span two of them.
         let step = candidate.unwrap_or(if chunk.len() < SEARCH_READ_BYTES {
             chunk.len()
         } else {

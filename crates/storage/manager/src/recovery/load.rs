@@ -143,6 +143,7 @@ pub(crate) fn read_topic_id(
     let path = dir.join(names::PARTITION_METADATA);
     let text = text::read_optional(&path)?.unwrap_or_default();
     let written = text::parse_partition_metadata(&text).filter(|id| *id != TopicId::ZERO);
+    // The file is not exactly as a broker writes it, so try to repair it with the checkpoint's topic id.
     if written.is_none_or(|id| text.trim_end() != text::partition_metadata_text(id)) {
         let checkpoint = stored_checkpoint(shared, partition)?.as_deref().and_then(Checkpoint::from_bytes);
         if let Some(id) = repair_topic_id(&dir, &text, checkpoint.as_ref())? {
@@ -154,6 +155,7 @@ pub(crate) fn read_topic_id(
     }
     let start = LogStart::read(&shared.store, partition, TopicId::ZERO)?.map(|start| start.offset);
     let start = start.or_else(|| shared.kafka_checkpoints.log_starts.get(partition).copied()).unwrap_or(0);
+    // The log never had records: it starts at 0, and has at most an empty segment with base offset 0.
     if start == 0 && partition_files::list(&dir)?.segments.iter().all(|&segment| segment == (0, 0)) {
         return Ok(None);
     }
@@ -255,6 +257,7 @@ pub(crate) fn finish(
         // otherwise use it.
         shared.forget_checkpoint(log.partition())?;
     }
+    // Kafka's indexes and producer snapshots may describe batches that the recovered log does not have.
     if examined.has_kafka_files && (checkpoint.is_none() || examined.report.truncated_bytes > 0) {
         partition_files::remove_all(partition_files::stale_kafka_files(
             &reader.path(),

@@ -80,6 +80,7 @@ pub(crate) fn restore(
         false => replay(reader, from..replay_end, visit)?,
     };
     if replays_whole_log {
+        // Without any batch from a producer with an id, an empty snapshot saves the next startup this replay.
         snapshots.latest = (!has_producer_batch).then(|| (log_end, Bytes::new()));
         snapshots.synced = None;
         snapshots.version = 1;
@@ -105,6 +106,8 @@ pub(crate) fn valid_snapshots(
         };
         let covers_log_end = slot == LATEST && checkpoint.covers_log_end;
         let offset = match offset <= valid_to {
+            // No producer with an id wrote between the snapshot and the checkpoint's log end, so the snapshot
+            // also holds at that later offset.
             true if covers_log_end => offset.max(checkpoint.log_end.min(valid_to)),
             true => offset,
             // An empty snapshot means that no producer with an id has written, so it is also valid for every
@@ -137,6 +140,7 @@ pub(crate) fn replay_verified(
             if header.base_offset < offsets.end && header.next_offset() > offsets.start {
                 has_producer_batch |= visit_batch(reader, scanner, view, at, header, visit)?;
             }
+            // `Some` ends the walk.
             Ok((header.next_offset() >= offsets.end).then_some(()))
         })?;
     }

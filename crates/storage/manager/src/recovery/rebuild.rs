@@ -226,6 +226,7 @@ impl<'a> Rebuild<'a> {
     /// happen with a file from a backup.
     fn differs_from_checkpoint(&self, segment: &Segment) -> bool {
         let Some(checkpoint) = self.checkpoint else { return false };
+        // Sizes are only comparable for a sealed segment whose batches were all synced.
         let differs = |(segment_index, end): (usize, Offset)| {
             let size = checkpoint.segments[segment_index].size;
             let is_final = segment_index + 1 < checkpoint.segments.len() && end <= checkpoint.recovery_point;
@@ -249,6 +250,7 @@ impl<'a> Rebuild<'a> {
         segment.max_timestamp = from.max_timestamp;
         segment.first_timestamp = from.first_timestamp;
         self.log_end = self.log_end.max(from.expected).max(base);
+        // The skipped batches were not read, so they may have come from producers with ids.
         if from.position > 0 {
             self.producer_scan.replay_end = self.log_end;
         }
@@ -322,6 +324,7 @@ impl<'a> Rebuild<'a> {
         if !active && record.size == UNVERIFIED && size > 0 {
             return Ok(whole_segment);
         }
+        // Only the active segment may have grown since the checkpoint, and no segment may have shrunk.
         if size < record.size || (!active && size > record.size) {
             self.trusts_checkpoint = false;
             self.stale = true;
@@ -336,6 +339,7 @@ impl<'a> Rebuild<'a> {
             first_timestamp: record.first_timestamp,
             index: None,
         };
+        // The segment stays sealed, so its index is only loaded when a read needs it.
         if is_synced && !active && next_base.is_some() {
             return Ok(from);
         }
@@ -353,6 +357,8 @@ impl<'a> Rebuild<'a> {
             return Ok(from);
         }
         self.trusts_checkpoint = false;
+        // The recovery point lies in or before this segment, so verify from the last index entry up to it,
+        // and all later files completely.
         let relative = index::relative(base, valid_to).unwrap_or(0);
         let Some(entry) = index.floor(relative) else { return Ok(whole_segment) };
         index.rewind(entry);
@@ -440,6 +446,7 @@ impl<'a> Rebuild<'a> {
                 _ => false,
             };
             let preceding = self.preceding_batch();
+            // Try to repair the header unless the batch is intact and continues the offsets and the epoch.
             if may_restore
                 && !(is_intact && preceding.is_continued_by(at))
                 && let Some(header) =
@@ -463,6 +470,8 @@ impl<'a> Rebuild<'a> {
             }
             let is_corrupt = !is_intact;
             if is_corrupt {
+                // A valid next batch indicates bit rot. Otherwise, and always in the metadata log, the batch
+                // counts as a torn write and ends the valid data.
                 let next = scanner.next_after_bit_rot(position, &header).map_err(read)?;
                 let next = if is_metadata { None } else { next };
                 let Some(next) = next else { break Some("a checksum is wrong") };
@@ -500,6 +509,7 @@ impl<'a> Rebuild<'a> {
 
     /// Returns the end of the verified batches, and the leader epoch there.
     fn preceding_batch(&self) -> PrecedingBatch {
+        // Until a batch has been read, the epoch comes from the checkpoint, unless the files contradict it.
         let stored_epochs = if self.stale {
             &[][..]
         } else {

@@ -44,6 +44,8 @@ pub(crate) fn adopt_or_discard(
     let deleted_before =
         deleted_before.unwrap_or(if checkpoint.log_start > first { checkpoint.log_start } else { 0 });
     let is_metadata = &*partition.topic == METADATA_TOPIC;
+    // Adopt the older files from the newest backward, as long as they have records that were not deleted on
+    // purpose.
     while let Some(&(base, size)) = listing.segments[..older].last()
         && deleted_before < checkpoint.segments[0].base
         && !is_metadata

@@ -124,6 +124,7 @@ impl Block {
         if start == bytes.len() {
             return None;
         }
+        // Succeeds at a position from which valid batches continue exactly to the end of the block.
         let leads_to_end = |at: usize| {
             let base = BatchHeader::parse(&bytes[at..]).ok()?.base_offset;
             let is_inside = first < base && base < self.offsets.end;

@@ -152,6 +152,7 @@ impl Index {
     /// Returns the blocks (the batches between two entries) that overlap the byte range, in order. `base` is
     /// the segment's base offset.
     pub(crate) fn blocks(&self, base: Offset, bytes: Range<u64>) -> impl DoubleEndedIterator<Item = Block> {
+        // The number of entries whose position is before `at`.
         let begun = |at: u64| self.entries.partition_point(|entry| u64::from(entry.position) < at);
         let first = begun(bytes.start + 1).saturating_sub(1);
         let end = if bytes.start < self.end.position { begun(bytes.end) } else { 0 };

@@ -118,6 +118,8 @@ impl<'a> Scanner<'a> {
     /// The checksum is not verified. Otherwise a message with a wrong checksum would count as torn, and
     /// recovery would truncate the log there.
     fn is_old_format(&mut self, position: u64, left: u64) -> io::Result<bool> {
+        // The size is at byte 8, and does not count the first 12 bytes. The format at byte 16 determines
+        // where the key's length is.
         let header_bytes = self.bytes(position, 30)?;
         let key_at = match header_bytes.get(16) {
             Some(0) => 18,

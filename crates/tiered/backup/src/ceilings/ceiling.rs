@@ -91,6 +91,8 @@ impl Ceiling {
         let joined = name.strip_prefix(&Self::directory(prefix))?.replace('/', "");
         let (scope, below) = joined.rsplit_once('-')?;
         let context = scope.strip_prefix("in").filter(|context| is_context(context));
+        // Rebuild the ceiling from the lowest id that it stands for, and accept the name only if it is
+        // exactly the one that this ceiling would have.
         let first_id = i32::try_from(below.parse::<i64>().ok()?.checked_sub(STEP)?).ok()?.max(0);
         let ceiling = Self::above(context.map(str::to_owned), first_id.into());
         (ceiling.name(prefix) == name).then_some(ceiling)
@@ -115,6 +117,7 @@ pub(crate) fn reservations_after_restore(
             continue;
         };
         let key = RESERVATIONS.at(context);
+        // Raise the context's reservation only if the backup has none or a lower one.
         if key.get(defaults)?.is_none_or(|reservation| reservation.after_restores(skipped).highest < highest)
         {
             writes.push(

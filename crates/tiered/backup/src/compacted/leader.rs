@@ -178,6 +178,7 @@ impl PartitionBackup {
             self.open_series = None;
             return Ok(false);
         }
+        // The id of a new series, which is only used if there is no series to continue.
         let new =
             SeriesId { generation: self.generation, number: self.next_number, leader_epoch: self.epoch };
         let chunk = ChunkName {
@@ -256,6 +257,7 @@ impl PartitionBackup {
         self.read_back_index = self.read_back_index.wrapping_add(1);
         let stored = &series.chain[self.read_back_index % series.chain.len()];
         let _memory = deps.tiering.bucket().reserve(stored.size.min(u32::MAX.into()) as usize).await;
+        // A failure of object storage is passed on, while the inner error describes the corruption.
         Ok(download(deps.tiering.bucket(), self.replica.id(), stored).await?.err())
     }
 }

@@ -37,6 +37,7 @@ pub(super) fn read(replica: &Replica, offsets: Range<Offset>) -> Result<ChunkCon
     while contents.end < offsets.end {
         let mut batches = replica.read_batches(contents.end, STEP_BYTES, FetchIsolation::Committed)?;
         batches.retain(|batch| batch.header.next_offset() <= offsets.end);
+        // Compaction has removed all remaining offsets.
         if batches.is_empty() {
             return Ok(ChunkContents { end: offsets.end, is_compacted: true, ..contents });
         }
@@ -50,6 +51,7 @@ pub(super) fn read(replica: &Replica, offsets: Range<Offset>) -> Result<ChunkCon
                 written.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
             }
             bytes += header.size_in_bytes();
+            // Fewer records than offsets since the end of the previous batch.
             contents.is_compacted |= i64::from(header.records_count) < header.next_offset() - contents.end;
             contents.end = header.next_offset();
         }

@@ -72,6 +72,7 @@ async fn run(deps: CompactedDependencies) {
         let at = deps.clock.wall();
         let mut next = deps.clock.ticks().plus(interval_ms);
         let has_session = || deps.replicas.has_session();
+        // `run_while` abandons the round and returns `None` if the broker loses its controller session.
         let outcome = run_while(has_session, Box::pin(round(&deps, &mut backups, next))).await;
         let outcome = outcome.unwrap_or_else(|| {
             // Other brokers may lead by now, so the next round reads the bucket again.
@@ -156,6 +157,8 @@ async fn take_turns(
         let Some((advanced, backup)) = running.next().await else {
             return failure.map_or(outcome, Outcome::Failed);
         };
+        // `Ok(true)` means that the partition's backup is up to date. An error after a change of leader is
+        // not a failure.
         match advanced {
             Ok(true) => {}
             Ok(false) if deps.clock.ticks() < deadline => waiting.push_back(backup),

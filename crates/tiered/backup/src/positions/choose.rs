@@ -122,6 +122,7 @@ impl<'a> Chooser<'a> {
         let mut index = history.iter().position(|(name, _)| self.coverage.covers(*name))?;
         let topics = self.repartitions.get(group).map_or(&[][..], Vec::as_slice);
         for _ in topics {
+            // The limit of each repartition partition is the position up to which the group has consumed it.
             let processed = |id| (id, position(&history[index].1, group, id).map_or(0, |one| one.offset));
             let coverage =
                 self.ends.coverage_for(&topics.iter().flat_map(|topic| ids(topic)).map(processed).collect());
@@ -191,6 +192,8 @@ impl<'a> Chooser<'a> {
         self.chosen.limited_by = self.coverage.limited_by.map(|id| self.name_of(id));
         let of_groups = self.chosen.groups.values().flat_map(|group| &group.positions);
         let mut all = of_groups.map(|(id, one)| (id, &one.offset)).chain(&self.chosen.source_ends);
+        // Topics without a backup only matter if some position is past its log start, because otherwise all
+        // input is processed again.
         if all.any(|(id, offset)| *offset > self.log(*id).start) {
             self.chosen.topics_without_backup = self.topics_without_backup();
         }

@@ -122,6 +122,8 @@ impl LogEndHistory {
     /// Returns the set of objects whose positions can only have produced output below `limits` in these
     /// partitions.
     pub(super) fn coverage_for(&self, limits: &Offsets) -> Coverage<'_> {
+        // Maps the index of each proof to one of its partitions. `None` sorts first, followed by the oldest
+        // proof.
         let mut by_proof = BTreeMap::new();
         for (id, limit) in limits {
             let proof =

@@ -98,6 +98,7 @@ impl Backup {
             let mut others = Vec::new();
             for (incarnation, names) in all {
                 let mut ignored = Vec::new();
+                // Corruption in other backups is only reported if the owner's history has no usable backup.
                 let corruption = if chosen.is_some() { &mut ignored } else { &mut corruption };
                 others.extend(Self::read_metadata(bucket, incarnation, names, corruption).await?);
             }
@@ -105,6 +106,8 @@ impl Backup {
         }
         let chosen = chosen.ok_or_else(|| no_backup(bucket, &corruption))?;
         let id = chosen.incarnation;
+        // The only backup is that of an earlier owner outside the current owner's history, which the operator
+        // must request explicitly.
         if !incarnations.contains(&id) && claims.of(id).is_some() {
             return Err(format!("the bucket's owner has no backup. For an earlier cluster, add --from {id}"));
         }

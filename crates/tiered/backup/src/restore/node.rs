@@ -79,6 +79,7 @@ impl Target {
     /// among them. The preferred leader rotates, so that leadership spreads over the brokers later.
     fn replicas_of(&self, partition: &PlacedPartition<'_>) -> Vec<NodeId> {
         let old = partition.topic.partition(partition.old_id.partition).or(partition.topic.partition(0));
+        // The number of replicas besides the first node.
         let more = old.map_or(0, |old| old.replicas.len().saturating_sub(1)).min(self.others.len());
         let others = (0..more).map(|step| self.others[(partition.number + step) % self.others.len()]);
         let mut replicas: Vec<NodeId> = std::iter::once(self.node).chain(others).collect();
@@ -93,6 +94,8 @@ impl Plan {
     #[must_use]
     pub fn metadata(&self, target: &Target) -> Vec<MetadataEntry> {
         let level = self.image().feature_level(feature::METADATA_VERSION);
+        // Topics, partitions and producer ids get new records below. Configs are set aside so that they
+        // follow their topics.
         let (configs, mut records): (Vec<_>, Vec<_>) = backed_up_records(self.image())
             .filter(|record| match record {
                 MetadataRecord::Topic(_) | MetadataRecord::Partition(_) | MetadataRecord::ProducerIds(_) => {

@@ -4,7 +4,7 @@
 //! partition's directory and reading their manifests. No records are downloaded. A segment ends up in one of
 //! four groups:
 //!
-//! - *Restored* segments are intact, and are joined into the partition's log (the `chain`).
+//! - *Restored* segments are intact, and are joined into the partition's log.
 //! - *Deleted* segments have a marker object that says so, or belong to a topic whose tiering was disabled
 //!   with the option to delete them. The new cluster finishes their deletion.
 //! - *Discarded* segments do not fit into the log, for example because a later leader has replaced their
@@ -71,6 +71,8 @@ impl Plan {
         let prefix = bucket.prefix();
         let mut directories = BTreeSet::from_iter(bucket.list_directories(prefix).await?);
         let mut topics: Vec<Arc<Topic>> = self.topics().into_iter().cloned().collect();
+        // Keep the topics that have a directory or are tiered. The directories that remain belong to no
+        // restored topic.
         topics.retain(|topic| {
             directories.remove(&topic_prefix(prefix, &topic.name, topic.id)) || self.is_tiered(topic)
         });
@@ -184,8 +186,11 @@ impl PartitionToScan {
             scanned.marked.append(&mut scanned.intact);
             scanned.corrupt.clear();
         }
+        // The offsets that remote storage must have, without those of deleted segments at the start. With
+        // `with_deleted`, the backed-up offsets are ignored, so that older segments are restored too.
         let remote = scanned.start_after_marked(self.remote.start)..self.remote.end;
         let remote = if with_deleted && !scanned.intact.is_empty() { 0..0 } else { remote };
+        // Intact segments that do not become part of the log are discarded.
         let mut lost: BTreeSet<_> = scanned.intact.iter().map(|one| one.id).collect();
         let (chain, problems) = scan::chain(bucket, scanned.intact, remote).await?;
         for restored in &chain.segments {

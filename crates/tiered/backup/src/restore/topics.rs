@@ -98,6 +98,7 @@ impl Plan {
             metadata_position(&incarnations, self.backup.incarnation, self.image().position.offset);
         let at =
             |one: &TopicDescription| metadata_position(&incarnations, one.incarnation, one.metadata_offset);
+        // Only descriptions that were written by the backup's incarnation or its ancestors count.
         let mut own: Vec<&TopicDescription> = intact.iter().filter(|one| at(one).is_some()).collect();
         // A topic may have been deleted and recreated, so several descriptions can have the same name. The
         // first one to be applied keeps the name, so put live topics before deleted ones, and newer before
@@ -110,8 +111,10 @@ impl Plan {
             let wins = self.image().topic(&one.name).is_none_or(|same_name| {
                 let is_newer = at(one) > backup_at && (same_name.id == one.id || !deleted.contains(&one.id));
                 let is_gone = same_name.id != one.id && deleted.contains(&same_name.id);
+                // A description that this loop has already applied is never displaced.
                 !newer.contains_key(&same_name.id) && (is_newer || is_gone)
             });
+            // Skip the description if the metadata has its topic id under another name.
             if wins && self.image().topic_by_id(one.id).is_none_or(|known| *known.name == *one.name) {
                 if self.image().topic_by_id(one.id).is_none() {
                     self.added_topics.push(one.name.clone());
@@ -124,6 +127,7 @@ impl Plan {
         for id in deleted.iter().filter(|id| !with_deleted && !incarnations.contains(id)) {
             remove_topic(&mut self.backup.image, *id);
         }
+        // A corrupt description matters only if it may be all that is left of a live topic.
         for (id, why) in corrupt {
             if self.image().topic_by_id(*id).is_none() && !deleted.contains(id) {
                 self.corruption.push(why.clone());
@@ -134,6 +138,7 @@ impl Plan {
 
     /// Turns each default that a topic inherited into a topic override, if this node has a different default.
     fn keep_settings(&mut self, topic_descriptions: &BTreeMap<TopicId, &TopicDescription>) {
+        // Returns those inherited values for which this node has a different default.
         let changed = |inherited: &Values| {
             preserved_topic_configs::topic_configs(&Values::new(), inherited, &self.config.layers)
         };

@@ -58,7 +58,7 @@ impl UrgentMetadata {
             || self.writer_epoch != now.writer_epoch
     }
 
-    /// True if `image` has a change that a client may wait for.
+    /// True if `image` has a change of ACLs or users, whose client may be waiting for the backup.
     fn is_awaited(&self, image: &Image) -> bool {
         !same_acls_and_users(&self.security, &image.security)
     }
@@ -99,6 +99,7 @@ pub(super) async fn store_until_round(
             debug!("An urgent change waits for the next round of the backup: {why}");
             next_round = next_round.min(Instant::now() + RETRY);
         }
+        // This releases the delayed responses to the commits, even if the write has failed.
         drop(waiting);
         sleep_until(next_round.min(Instant::now() + PAUSE)).await;
         if is_flood {

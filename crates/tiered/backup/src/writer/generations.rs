@@ -1,8 +1,8 @@
 //! Stores the objects of a backup *round* (one periodic run of the backup task), verifies them by reading
 //! them back, and deletes old ones.
 //!
-//! The backup consists of *parts* ([`BackupSection`]), such as the metadata or the committed offsets of one
-//! partition of `__consumer_offsets`. A part is never overwritten. Each write creates a new object, a
+//! The backup consists of *sections* ([`BackupSection`]), such as the metadata or the committed offsets of
+//! one partition of `__consumer_offsets`. A section is never overwritten. Each write creates a new object, a
 //! *generation*, whose name has the writer's leader epoch and the time. The object with the greatest name is
 //! current, so a delayed write by a deposed leader cannot replace newer data.
 //!
@@ -28,7 +28,7 @@ const READ_BACK_ROUNDS: u64 = 10;
 const MANY_BYTES: usize = 64 << 10;
 
 impl Round<'_> {
-    /// Writes a part, unless the bucket already has an intact object with the same entries. Returns the
+    /// Writes a section, unless the bucket already has an intact object with the same entries. Returns the
     /// object's name and the hash of the entries.
     pub(super) async fn store(
         &self,
@@ -39,7 +39,7 @@ impl Round<'_> {
         self.store_unless(self.previously_written.get(&part).copied(), part, epoch, entries).await
     }
 
-    /// Writes a part, unless the object `previous` is the newest, is intact, and has the same hash.
+    /// Writes a section, unless the object `previous` is the newest, is intact, and has the same hash.
     pub(super) async fn store_unless(
         &self,
         previous: Option<(BackupObjectName, u64)>,
@@ -54,6 +54,7 @@ impl Round<'_> {
         block_in_place_if(entries.len() > MANY_ENTRIES, || compared.hash(&mut hasher));
         let hash = hasher.finish();
         let epoch = self.winning_epoch(part, epoch).await?;
+        // An unchanged object is reused. Every `READ_BACK_ROUNDS` rounds, it must also prove to be intact.
         if let Some((name, previous_hash)) = previous
             && previous_hash == hash
             && self.listed.newest_in(part, epoch) == Some(name)
@@ -68,14 +69,16 @@ impl Round<'_> {
         }
     }
 
-    /// Returns the epoch for the name of a part's next object, which is normally this broker's leader epoch,
-    /// `epoch`.
+    /// Returns the epoch for the name of a section's next object, which is normally this broker's leader
+    /// epoch, `epoch`.
     ///
-    /// If the bucket already has a higher epoch, there are two explanations. This broker may have been
-    /// deposed, and then keeps its own epoch, so that its objects lose. Or the cluster's metadata was rolled
-    /// back, and it must adopt the higher epoch, or its objects would never become current. It assumes the
-    /// first if the part is listed in another live broker's `Valid` object, which names the objects that a
-    /// broker keeps up to date.
+    /// If the bucket already has a higher epoch, there are two explanations:
+    ///
+    /// - This broker was deposed. It then keeps its own epoch, so that its objects do not become current. It
+    ///   assumes this if the section is listed in another live broker's `Valid` object, which names the
+    ///   objects that a broker keeps up to date.
+    /// - The cluster's metadata was rolled back. This broker must then adopt the higher epoch, or its objects
+    ///   would never become current.
     async fn winning_epoch(&self, part: BackupSection, epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
         let own = self.previously_written.get(&part).map(|(name, _)| *name);
         let higher = match self.listed.writer_epoch(part, epoch, own) {
@@ -122,13 +125,14 @@ impl Round<'_> {
         }
     }
 
-    /// Deletes the old generations of the written parts. Objects with a newer format are kept, and cause an
-    /// error.
+    /// Deletes the old generations of the written sections. Objects with a newer format are kept, and cause
+    /// an error.
     pub(super) async fn delete_replaced(&self, state: &WriterState) -> Result<(), String> {
         let written = |part| state.written.get(&part).map(|(name, _)| *name);
         let mut result = Ok(());
         let mut paths = Vec::new();
         for old in self.listed.replaced(&written) {
+            // An object that this process has written cannot have a newer format, so it needs no download.
             let is_own =
                 old.at >= state.since && written(old.section).is_some_and(|new| new.epoch == old.epoch);
             if !is_own && let Err(why) = self.check_format(old).await {
@@ -142,7 +146,7 @@ impl Round<'_> {
         result
     }
 
-    /// Writes the next object of a part, unless it would hide one with a newer format.
+    /// Writes the next object of a section, unless it would hide one with a newer format.
     pub(super) async fn put(
         &self,
         part: BackupSection,

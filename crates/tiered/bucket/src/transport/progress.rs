@@ -35,6 +35,8 @@ pub(super) async fn exchange(
     bytes: Bytes,
     timeout: Duration,
 ) -> Result<HttpResponse, HttpError> {
+    // If the request stalls, the library retries the kind `Request`, but not `Unknown`. Large writes are
+    // retried by `Store::write` instead.
     let kind = if bytes.len() < LARGE_BYTES { HttpErrorKind::Request } else { HttpErrorKind::Unknown };
     let deadline = Arc::new(Mutex::new(Instant::now() + timeout));
     let body = if bytes.len() > PIECE_BYTES {
@@ -51,6 +53,7 @@ pub(super) async fn exchange(
             let response = http::Response::<Body>::from(response.map_err(retriable)?);
             return Ok(response.map(|body| with_stall_timeout(body, timeout)));
         }
+        // Each piece that is sent extends the deadline, so an unchanged deadline means a stall.
         if *deadline.lock() == until {
             return Err(HttpError::new(kind, Stalled(timeout)));
         }

@@ -29,6 +29,7 @@ pub(super) fn thinned_out(names: &[BackupObjectName]) -> Vec<BackupObjectName> {
     let Some(newest) = names.last() else { return Vec::new() };
     let is_redundant = |index: &usize| {
         let name = names[*index];
+        // The cell's width in ms is the greatest power of two that is at most the age / `AGE_PER_WIDTH`.
         let width_bits = (newest.at.0.abs_diff(name.at.0) / AGE_PER_WIDTH).max(1).ilog2();
         let shares_cell = |other: BackupObjectName| other.at.0 >> width_bits == name.at.0 >> width_bits;
         // Also keep the first `Ends` object of a cell. Committed offsets are usable only with log ends that

@@ -44,10 +44,10 @@ impl LogState {
     }
 }
 
-/// True if the backup that ends with `last` has records that the log lacks, in which case an elected replica
-/// is restored from the backup before it leads. A higher leader epoch takes precedence over a higher end
-/// offset. `is_incomplete` is true if the log has lost files, so that it is behind even if both end at the
-/// same offset.
+/// True if the log lacks records of the backup that ends with `last`, in which case an elected replica is
+/// restored from the backup before it leads. A higher leader epoch takes precedence over a higher end offset.
+/// `is_incomplete` is true if the log has lost files, so that it is behind even if both end at the same
+/// offset.
 pub fn is_behind(log: &Lineage, is_incomplete: bool, last: &ChunkName) -> bool {
     let Lineage { log_start, log_end, .. } = *log;
     let order = match log.epochs.epoch_of(log_end - 1) {

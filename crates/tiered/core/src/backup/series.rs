@@ -103,6 +103,8 @@ pub fn restorable(chain: &[StoredChunk]) -> &[StoredChunk] {
 pub fn obsolete(all: &[Series], now: Millis, grace_ms: i64) -> Vec<ChunkName> {
     let mut usable = all.iter().rev().filter_map(|series| Some((series, series.usable_since()?)));
     let Some((newest, _)) = usable.next() else { return Vec::new() };
+    // The most recent series, apart from the newest, that has been usable for a whole grace period. Only
+    // series before it are deleted.
     let Some((kept, _)) = usable.find(|(_, since)| now >= since.plus(grace_ms)) else { return Vec::new() };
     let end = newest.written_end();
     let replaced =

@@ -83,6 +83,8 @@ impl Entry {
     /// earlier records must not be served, even by a replica that has not yet learned of their deletion.
     pub(super) fn usable_start(&self, log: &Lineage) -> Offset {
         let first = |epochs: &[(LeaderEpoch, Offset)]| epochs.first().map(|(_, start)| *start);
+        // The lowest offset that the log could read from this segment. The segment's first epoch restricts
+        // reads only if it begins later than that.
         let needed = first(log.epochs.entries()).unwrap_or(0).max(log.log_start).max(self.offsets.start);
         self.with_epochs(first).filter(|start| *start > needed).unwrap_or(self.offsets.start)
     }

@@ -73,6 +73,7 @@ impl PartitionSegments {
         log: &'a Lineage,
         from: Offset,
     ) -> impl Iterator<Item = EntryRange<'a>> {
+        // Returns the range at `offset`. If there is a gap at `offset`, returns the first range after it.
         let first_from = move |offset: Offset| {
             self.entry_range_at(log, offset).or_else(|| {
                 let later = self

@@ -158,6 +158,7 @@ impl Chunk {
         }
         let mut at = 0;
         let mut lowest = self.offsets.start;
+        // The chunk must contain the batch that its index entry refers to. The first chunk has no entry.
         let mut has_indexed = self.indexed.is_none();
         let mut running_digest = self.digests.map(|(before, _)| before);
         while at < bytes.len() {

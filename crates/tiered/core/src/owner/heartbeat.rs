@@ -111,6 +111,8 @@ impl CloneWatch {
 
     /// Records the result of a read that began at `now`.
     pub fn record_read(&mut self, stored: Option<Heartbeat>, now: Millis) {
+        // Only a new write by another process reveals a clone. The heartbeat that this process found at
+        // startup does not.
         match stored.filter(|stored| stored.process != self.process && Some(*stored) != self.previous) {
             Some(other) => {
                 let is_previous = self.previous.is_some_and(|previous| previous.process == other.process);

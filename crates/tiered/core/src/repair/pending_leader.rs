@@ -58,6 +58,8 @@ impl PartitionInventory {
         let finished = catalog.finished().filter(|one| !self.lacks(one) && !marked.contains(&one.id));
         let intact: Vec<_> =
             finished.map(Arc::unwrap_or_clone).chain(self.scan.intact.iter().cloned()).collect();
+        // A corrupt segment matters only if it begins after all intact ones, and not before the active
+        // segment.
         let end = intact.iter().map(|segment| segment.offsets.end).fold(active_base, Offset::max);
         match self.scan.corrupt.iter().find(|(objects, _)| objects.base >= end && objects.marked.is_none()) {
             Some((_, corruption)) => Err(corruption),
@@ -98,6 +100,7 @@ pub fn plan<'a>(
 ) -> PendingLeaderStep<'a> {
     let log = &pending_leader.lineage;
     match next_step(log, pending_leader.is_incomplete, epoch, intact) {
+        // The log is empty, and the deleted remote segments had later offsets, which must not be reused.
         PendingLeaderStep::Lead if log.log_start == log.log_end && log.log_end < deleted_end => {
             PendingLeaderStep::StartAt(deleted_end)
         }

@@ -116,6 +116,8 @@ impl RecoveredLog {
         let segments = intact.iter().filter(|one| one.id != last.id).cloned().chain([truncated]).collect();
         let remote = log.log_start..log.local_start;
         let Self { mut prefix, absent, .. } = Self::new(segments, epochs, producers, remote);
+        // `new` has moved the log start past the missing oldest segments. Move it back, together with the
+        // leader epochs of those offsets.
         let kept_start = absent.start.max(log_start);
         if kept_start < prefix.log_start {
             let earlier = epochs.iter().filter(|(_, first)| *first < prefix.log_start);
@@ -159,6 +161,7 @@ impl RecoveredLog {
     /// Returns the offsets that retention deletes at the wall clock `now`. They may be none.
     pub fn expiring(&self, limits: RetentionLimits, now: Millis) -> Range<Offset> {
         let RemotePrefix { log_start, local_start: end, .. } = self.prefix;
+        // Retention expects an active segment at the end, so add an empty one that never expires.
         let active = RetentionSegment { base: end, size: 0, newest: Millis(i64::MAX) };
         let segments = [&self.stored[..], &[active]].concat();
         let log = RetentionLog { segments: &segments, log_start, log_end: end, high_watermark: end };

@@ -173,6 +173,7 @@ impl Notices {
                 TopicCleanupAction::Keep
             };
         }
+        // This broker has applied a deletion that no notice records yet.
         if let Some(epoch) = self.applied_deletion(presence)
             && self.deleted.is_none_or(|notice| notice.epoch < epoch)
         {

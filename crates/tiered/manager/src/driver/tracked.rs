@@ -161,6 +161,7 @@ impl TrackedPartition {
             return Vec::new();
         }
         self.fingerprint = fingerprint;
+        // Clear the triggers. `evaluate` sets them again, along with a more exact `next_check`.
         self.awaited_stable = None;
         self.empty_at = None;
         self.next_check = now.plus(TICK_MS);
@@ -232,11 +233,13 @@ impl TrackedPartition {
             [active] => is_overdue.then_some(Work::Roll(active.base)),
             _ => segments.next_copy(&local, lag, wall).map(Work::Copy),
         };
+        // An upload that only waits for the last stable offset also counts as due in the lag metric.
         let if_stable = LocalLog { last_stable_offset: Offset::MAX, ..local };
         let is_behind = tiering.uploads_enabled && segments.next_copy(&if_stable, lag, wall).is_some();
         self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
         let Expiry { log_start, obsolete } = expiry::plan(shared, segments, log);
         let amounts = Progress {
+            // The last segment is the active one, which does not count.
             copy_lag: SegmentTotals::of(uncopied.iter().rev().skip(1).map(|sealed| sealed.size)),
             delete_lag: SegmentTotals::of(obsolete.iter().map(|segment| u64::from(segment.size))),
             remote: SegmentTotals::stored(segments),
@@ -276,6 +279,7 @@ impl TrackedPartition {
             filled.map(|base| (base, self.first_seen.get(&base).copied().unwrap_or(now))).collect();
         self.empty_at = uncopied.last().filter(|active| active.base >= log_end).map(|_| log_end);
         self.awaited_stable =
+            // The base of the second segment is the end of the next one to upload.
             uncopied.get(1).map(|next| next.base).filter(|end| *end > log.last_stable_offset);
     }
 

@@ -127,6 +127,7 @@ impl RemoteMetadataLog {
         match read {
             PartitionRead::Restart(next) => {
                 let position = ReadPosition { next, epoch: -1 };
+                // Restarting at the position that has just been rejected would loop forever.
                 if position == from && !catalogs.partition(index).read().is_unverified {
                     return Err(format!("partition {index} rejects its log start offset. Check its leader"));
                 }

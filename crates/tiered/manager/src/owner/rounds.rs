@@ -125,6 +125,7 @@ impl Rounds<'_> {
         let Some(identity) = self.context.owner.identity() else {
             return Ok(OwnershipStatus::CatalogNotReady);
         };
+        // These are still the claims that the previous round has read.
         let owned_generation = self.directory.claims.generation_of(&identity).ok();
         if let Some(generation) = owned_generation {
             self.beat_if_due(generation).await?;
@@ -183,6 +184,7 @@ impl Rounds<'_> {
                     .to_owned(),
             )));
         }
+        // One sample that exists shows that this is the right bucket. `missing` stays set only if none does.
         let mut missing = None;
         for name in samples {
             missing = bucket.head(&name).await?.is_none().then_some(name);
@@ -226,6 +228,8 @@ impl Rounds<'_> {
     async fn beat_if_due(&mut self, generation: Generation) -> Result<(), BucketError> {
         let RoundContext { bucket, replicas, clock, .. } = *self.context;
         let now = clock.ticks();
+        // Each generation has its own heartbeat object, so a new generation needs a new watch and an
+        // immediate heartbeat.
         let watch = self.watch.filter(|(watched, _)| *watched == generation).map(|(_, watch)| watch);
         if watch.is_some() && now < self.next_beat() {
             return Ok(());
@@ -286,6 +290,8 @@ impl Rounds<'_> {
             OwnershipStatus::Failed(_) => sleep(interval / 4).await,
             OwnershipStatus::Refused(_) => sleep(interval).await,
             OwnershipStatus::Owns(_) => {
+                // Recompute the wait after each metadata change, because new configs make the heartbeat due
+                // sooner.
                 while let pause_ms @ 1.. = self.next_beat().since(self.context.clock.ticks()) {
                     let _ = timeout(millis(pause_ms), images.changed()).await;
                 }

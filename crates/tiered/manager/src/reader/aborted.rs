@@ -45,6 +45,7 @@ fn collect(
         if one.first_offset < end {
             out.push(*one);
         }
+        // After this marker, no transaction that began before `end` is open any more.
         if one.last_stable_offset >= end {
             return true;
         }
@@ -81,6 +82,7 @@ impl Caches {
         if let Some(key) = self.awaited_scans.get(id, now).copied()
             && let Some(mut scan) = self.abort_scans.get(key, now).cloned()
         {
+            // `key.2` is the end of the segment's offsets, before which the wanted transactions began.
             let scanned = self.scan_for_aborts(segments, log, &mut scan, key.2, now);
             self.abort_scans.insert(key, scan, now);
             // An error can be ignored here, because a read that still needs the scan runs into it again.
@@ -123,6 +125,7 @@ impl Caches {
         if let Some((layout, offsets)) = read.segments.last()
             && has_later_aborts(layout, offsets)
         {
+            // Add the aborted transactions that the producer snapshot shows, but that no later segment lists.
             layout.indexes.producers.complete_aborted(offsets.end, end, &mut aborted);
         }
         aborted.retain(|one| one.last_offset <= log.local_start);

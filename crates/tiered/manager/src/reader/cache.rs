@@ -202,6 +202,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
             }
         }
         let bytes = bytes.max(MIN_ENTRY_BYTES);
+        // Queued demands go first. Spent values do not count as used memory, because they can be evicted.
         let may_start = self.queue.is_empty()
             && self.running < self.limits.running - self.limits.running / 4
             && self.bytes - self.spent_bytes + bytes <= self.limits.bytes / 4 * 3
@@ -212,7 +213,8 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         may_start
     }
 
-    /// Records whether the most recent reader of a value is done with it.
+    /// Records whether the most recent reader of a value is done with it. In either case, the value's
+    /// protection now ends after [`SERVED_MS`].
     pub(super) fn set_spent(&mut self, key: K, spent: bool, now: Millis) {
         let Some(Entry { state: State::Ready { is_spent, protected_until, .. }, bytes, .. }) =
             self.entries.get_mut(&key)
@@ -281,11 +283,14 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         {
             self.start(key, bytes, job, now);
         }
+        // Once the queue is at most half full, wake the readers that were turned away.
         if self.queue.len() <= self.limits.queued / 2 {
             self.effects.woken.extend(std::mem::take(&mut self.refused));
         }
     }
 
+    /// Returns the entry for `key` in the state `Loading`, creating it if necessary. An existing entry keeps
+    /// its failure count.
     fn loading(&mut self, key: K, now: Millis) -> &mut Entry<V> {
         let new = Entry { state: State::Loading, bytes: 0, used: now, waiter: None, failures: 0 };
         let entry = self.entries.entry(key).or_insert(new);
@@ -302,6 +307,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
 
     /// Evicts values until another `bytes` fit. Returns false if they cannot be made to fit.
     fn make_room(&mut self, bytes: u64, now: Millis) -> bool {
+        // An empty cache accepts any size, because an oversized value could otherwise never be read.
         let fits = |cache: &Self| cache.bytes == 0 || cache.bytes + bytes <= cache.limits.bytes;
         while (!fits(self) || self.spent_bytes > self.limits.spent_bytes)
             && let Some(key) = self.victim(now)

@@ -123,6 +123,7 @@ impl Caches {
         now: Millis,
     ) -> CachePoll<Arc<SegmentLayout>> {
         let layout = ready!(self.layouts.demand(segment.id, layout_job(segment), segment.partition, now))?;
+        // The caller now holds the layout, so the cache may evict it when it needs the memory.
         self.layouts.set_spent(segment.id, true, now);
         Poll::Ready(Ok(layout))
     }
@@ -192,6 +193,7 @@ impl Caches {
         let span_bytes = self.streams.span_bytes(self.chunks.limits.bytes);
         while let Some(span) = next_span(&self.chunks, &layout, &mut numbers, span_bytes) {
             let batches = ready!(self.batches(&layout, span, now))?;
+            // A search reads each span only once, so the span is spent at once.
             self.chunks.set_spent(span, true, now);
             if let Some((batch, next)) = batches.first_at(offsets, timestamp) {
                 return Poll::Ready(Ok((Some(batch), next)));
@@ -209,6 +211,7 @@ impl Caches {
         self.chunks.upkeep(now);
         // Memos live longer while downloads are pending, because a waiting reader may retry only after a long
         // queue has drained.
+        // True if either cache has a queued or running download.
         let is_busy = self.layouts.downloads() != (0, 0) || self.chunks.downloads() != (0, 0);
         let idle_ms = if is_busy { UNREAD_IDLE_MS } else { IDLE_MS };
         self.ends.expire(now, UNREAD_IDLE_MS);

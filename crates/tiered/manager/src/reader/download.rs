@@ -104,6 +104,8 @@ impl Reader {
     /// True if no reader can need the segment any more, in which case its objects may already be deleted.
     fn has_expired(&self, segment: &RemoteSegment) -> bool {
         let state = self.metadata.with(segment.partition, |segments| segments.state(segment.id));
+        // `state` is `None` while the catalog is not ready, and `Some(None)` if the catalog lacks the
+        // segment.
         state.is_some_and(|state| state != Some(SegmentState::CopyFinished))
             || self.starts_after(segment.partition, segment.offsets.end - 1)
     }

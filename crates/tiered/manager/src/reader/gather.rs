@@ -69,20 +69,25 @@ impl Caches {
             if offsets.start >= read.offsets.end {
                 break;
             }
+            // Skip a segment whose last batch is known to end before the wanted offsets.
             if self.is_before((segment.id, LAST_CHUNK), offsets.start, now) {
                 continue;
             }
+            // Once there are batches to return, do not wait for a download.
             if out.bytes > 0 && self.layouts.peek(segment.id, now).is_none() {
                 return Poll::Ready(Ok(out));
             }
             let layout = ready!(self.layout(segment, now))?;
             let is_passed = ready!(self.gather_in(&layout, offsets, read, &mut out, now))?;
+            // Stop at the end of a segment whose producer snapshot is needed to report aborted transactions.
             let must_end = read.wants_aborted && out.is_transactional && has_later_aborts(&layout, offsets);
             out.segments.push((layout, offsets.clone()));
             if !is_passed || must_end {
                 return Poll::Ready(Ok(out));
             }
         }
+        // If the wanted offsets hold no batches, the read advances past them. A gap is an error only if there
+        // is nothing to return before it.
         if out.bytes == 0 && chain.end >= read.offsets.end {
             out.records.end = read.offsets.end;
         } else if let Some(gap) = chain.gap.clone()
@@ -121,6 +126,7 @@ impl Caches {
                 out.is_transactional |= run.is_transactional;
                 out.records.end = run.end;
                 out.records.parts.push(run.bytes);
+                // The span is spent if the read has taken all of its batches that belong to the log.
                 out.spans.push((span, run.end >= batches.end().min(offsets.end)));
             } else if batches.end() <= offsets.start {
                 self.chunks.set_spent(span, true, now);
@@ -143,6 +149,7 @@ impl Caches {
         // Spans are handled in reverse, because marking one as spent starts downloads, which could evict the
         // last span before it is protected.
         for (span, is_spent) in served.into_iter().flat_map(|served| served.spans.iter().rev()) {
+            // Only a sequential reader is likely to come back for the rest of a partly read span.
             if continues && !is_spent {
                 self.chunks.protect(*span, now);
             } else {
@@ -164,6 +171,7 @@ impl Caches {
     /// Starts the downloads for the `window` bytes that begin at offset `next`.
     fn fill_window(&mut self, chain: &Chain, next: Offset, window: u64, now: Millis) {
         let span_bytes = self.streams.span_bytes(self.chunks.limits.bytes);
+        // The number of bytes from `next` to the span that is considered.
         let mut distance = 0;
         let mut may_start = true;
         // Chunks can only be requested once their layout is cached, so layouts are read twice as far ahead.
@@ -182,6 +190,8 @@ impl Caches {
             numbers.end = numbers.end.min(last + 1);
             while let Some(span) = next_span(&self.chunks, &layout, &mut numbers, span_bytes) {
                 let bytes = layout.span_bytes(span);
+                // The first span is requested even if the window is empty. Once a span is refused, the loop
+                // continues only to measure the distance for the layouts.
                 may_start = may_start
                     && (distance == 0 || distance < window)
                     && self.chunks.read_ahead(span, (&layout, bytes), now);

@@ -22,6 +22,7 @@ pub(super) fn next_span(
 ) -> Option<Span> {
     let start = numbers.next()?;
     let segment = layout.segment.id;
+    // Find the last cached span that begins at or before `start`, and the first one that begins after it.
     let around = chunks.keys_around(Span { segment, start, end: usize::MAX });
     let [before, after] = around.map(|span| span.filter(|span| span.segment == segment));
     let span = before.filter(|span| span.end > start).unwrap_or_else(|| {

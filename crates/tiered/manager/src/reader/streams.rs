@@ -53,6 +53,7 @@ impl Streams {
         let index = streams.iter().position(|stream| stream.next.contains(&from));
         if let Some(earlier) = index.map(|at| streams.remove(at)) {
             stream.first = earlier.first;
+            // A read that only repeats earlier records does not widen the window.
             stream.bytes = earlier.bytes + if end > *earlier.next.end() { bytes } else { 0 };
         } else if streams.len() >= MAX_STREAMS {
             streams.remove(0);
@@ -70,6 +71,7 @@ impl Streams {
 
     /// Returns the size of downloads in bytes, chosen so that the cache can hold two for each stream.
     pub(super) fn span_bytes(&self, cache_bytes: u64) -> u64 {
+        // Round down to a power of two.
         1 << self.share(cache_bytes).clamp(CHUNK_BYTES, MAX_SPAN_BYTES).ilog2()
     }
 

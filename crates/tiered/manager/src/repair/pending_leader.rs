@@ -188,6 +188,8 @@ impl PendingLeaderChecks {
             sleep(millis(MAX_PAUSE_MS)).await;
         }
         let is_compacted = pending_leader.replica.is_backed_up();
+        // If a short listing shows nothing newer, the full comparison is skipped. A tiered replica with signs
+        // of data loss always gets the full comparison.
         if (is_compacted || pending_leader.check_reason == RemoteCheckReason::Unchecked)
             && !self.looks_outdated(pending_leader).await
         {
@@ -253,8 +255,8 @@ impl PendingLeaderChecks {
         }
     }
 
-    /// True if a single listing shows newer records. Also returns false if the object store does not respond
-    /// and the replica may lead without a check.
+    /// True if a single listing shows newer records. False if it shows none, or if the object store does not
+    /// respond and the replica may lead without a check.
     async fn looks_outdated(&self, pending_leader: &PendingLeader) -> bool {
         let reason = Mutex::new("the object store does not respond".to_owned());
         let listing = async {

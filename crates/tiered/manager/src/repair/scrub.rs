@@ -48,6 +48,8 @@ pub(crate) fn schedule(
 pub(crate) async fn scrub(leadership: &Leadership) -> Result<(), String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
     let check_key = GapCheckKey { leader_epoch: *epoch, resets: shared.metadata.resets() };
+    // Copy the catalog before the listing. Otherwise a segment that is deleted in between would look as if
+    // the catalog had lost it.
     let before = decide(leadership, |segments, _| segments.clone())?;
     let inventory = inventory(shared, replica, &before).await?;
     add_missing_to_catalog(leadership, &inventory).await?;

@@ -43,6 +43,8 @@ async fn delete_oldest_segments(shared: &JobContext, id: TopicPartitionId) -> Re
     let Some(first) = segments.first() else { return Ok(()) };
     let deleted = async {
         shared.owner.confirm_deletions().await?;
+        // Failed writes may always be resent, because the purge does not depend on any leadership of the
+        // partition.
         expiry::start(shared, &segments, &|| true).await?;
         expiry::finish(shared, &segments, "its topic is deleted").await
     };

@@ -90,6 +90,8 @@ impl MissingTopicSweep {
         if trigger.removals > 0 {
             add_late_uploads(shared, &mut listed).await.map_err(|error| error.to_string())?;
         }
+        // Of the topics that this broker is responsible for, keep those that are missing from the metadata,
+        // and those that exist but still have a notice of their deletion.
         listed.retain(|id, kinds| {
             let is_noticed = kinds.iter().any(|kind| *kind != NoticeKind::Undeleted);
             is_responsible(shared, *id) && (is_noticed || presence(shared, *id) != Presence::Exists)
@@ -126,6 +128,7 @@ impl MissingTopicSweep {
             confirm_image(shared).await?;
         }
         for id in unconfirmed {
+            // The image is now confirmed to be current.
             result = result.and(self.advance(shared, id, true).await.map(drop));
         }
         result
@@ -147,6 +150,7 @@ impl MissingTopicSweep {
                 report(shared, id, action);
             }
             perform(shared, id, action).await?;
+            // After writing a notice, read all notices again, because an undelete may have run concurrently.
             if !matches!(action, TopicCleanupAction::Write(..)) {
                 break;
             }

@@ -47,6 +47,7 @@ impl UntieredSweep {
 
     /// Deletes the oldest segments that are due in each partition. An error message includes the remedy.
     pub(super) async fn sweep(&mut self, shared: &JobContext) -> Result<(), String> {
+        // Forget the last sweep's findings, except to warn only about topics that are newly kept.
         let before = std::mem::take(self);
         shared
             .markers
@@ -116,6 +117,7 @@ async fn delete(shared: &JobContext, deletion: Deletion) -> Result<(), String> {
     let deleted = async {
         shared.owner.confirm_deletions().await?;
         let view = replica.view();
+        // With consent, all remote records are deleted, so the log starts at its first local offset.
         let log_start = if is_by_consent { view.local_start } else { view.log_start };
         if is_wanted() && !block_in_place(|| replica.expire_remote(view.leader_epoch, log_start)) {
             return Err(NO_DISK.to_owned());

@@ -146,6 +146,7 @@ impl Backlog {
     /// connection then works, and the member polled only because this node was late in sending.
     pub(super) fn record_poll(&mut self) {
         self.is_polled = self.requests != RequestState::Answered;
+        // The poll has arrived while a payload is still in flight, so it has overtaken that transfer.
         if self.requests == RequestState::Waiting && self.link == LinkState::Healthy && !self.sizes.is_empty()
         {
             self.link = LinkState::Slow;

@@ -97,6 +97,8 @@ impl SenderState {
     /// Passes the messages in a poll's response to the quorum, after the same checks as for a request.
     pub(super) fn deliver_polled(&self, leader: u64, mut field: Bytes) {
         let Some(quorum) = self.quorum.get() else { return };
+        // The sender may be the leader that this node is looking for, so let polling continue without a
+        // delay.
         if self.leader().is_none() {
             *self.last_leader_request.lock() =
                 Some(LastLeaderRequest { raft_id: leader, poll_from: Instant::now() });

@@ -83,6 +83,7 @@ impl Route {
     pub(super) fn send(&mut self, sender: &Arc<SenderState>, message: Message) {
         let Some(lane) = self.member.backlog.lock().admit(&message) else { return };
         if let Err(refused) = self.queue(sender, lane).try_send(Some(message)) {
+            // The message could not be queued, so report it as undelivered.
             self.member.finish(sender, refused.into_inner().as_slice(), false);
         }
         if lane == Lane::Poll {
@@ -126,6 +127,7 @@ impl Member {
                 .await
                 .map(|response| ErrorCode(response.error_code));
             match response {
+                // A refusal or a failed authentication also shows that requests reach the member.
                 Ok(_) | Err(PeerError::AuthenticationFailed(_)) => self.end_polls(&sender),
                 Err(_) => self.backlog.lock().record_failure(),
             }
@@ -152,9 +154,11 @@ impl Member {
         }
     }
 
-    /// Returns the encoded messages for the response to a poll. Returns none unless `directory`, the
-    /// directory id of the polling process, is the one that last responded at the member's address or, if
-    /// none has, the one in the metadata log.
+    /// Returns the encoded messages for the response to a poll.
+    ///
+    /// `directory` is the directory id of the polling process, which gets messages only if it is the process
+    /// that last responded at the member's address. If no process has responded there yet, the id must be the
+    /// one in the metadata log.
     pub(super) fn answer_poll(&self, sender: &SenderState, directory: Uuid) -> Vec<Bytes> {
         let responding_directory = *self.directory.lock();
         if responding_directory.or_else(|| self.recorded_directory(sender)) != Some(directory) {
@@ -162,6 +166,7 @@ impl Member {
         }
         self.backlog.lock().record_poll();
         let (messages, encoded) = take_batch(None, &mut self.poll_queue.lock());
+        // Messages count as delivered as soon as they are put into the poll's response.
         self.finish(sender, &messages, true);
         encoded
     }

@@ -130,6 +130,7 @@ fn level_all(pools: &mut [Pool], loads: &mut [usize]) {
         for &index in &uneven {
             pools[index].level(loads, &mut changed);
         }
+        // A changed load can unbalance every pool that the member subscribes to, so visit those pools again.
         uneven = changed.into_iter().flat_map(|member| &pools_of[member]).copied().collect();
         uneven.sort_unstable();
         uneven.dedup();

@@ -56,6 +56,8 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
     // The number of tasks that each member has above its quota. The steps below choose which ones move.
     let mut surplus = vec![0_usize; loads.all().len()];
     for task in tasks.iter_mut() {
+        // Step 1. The task stays with its previous owner, and counts as surplus if the owner's quota is used
+        // up.
         if let Some(holder) =
             task.previous_holders.first().filter(|holder| holder.source == HolderKind::LastActive)
         {
@@ -80,6 +82,7 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
         }
     }
     for &index in &order {
+        // Step 3. An owner that still has a surplus gives up the task.
         if let Some(owner) = tasks[index].copies.pop_if(|owner| surplus[*owner] > 0) {
             surplus[owner] -= 1;
         }

@@ -104,6 +104,7 @@ impl Standbys<'_, '_> {
         let others: Vec<usize> = self.tasks[task].copies.iter().copied().filter(|&it| it != member).collect();
         let Some(best) = self.loads.best_for_copy(&others) else { return false };
         let present = (self.loads.shared_tags(member, &others), self.loads.of(member).tasks);
+        // Shared tags are compared first, and then the load that each member has with this copy.
         if (best.shared_tags, best.load.tasks + 1) >= present {
             return false;
         }

@@ -97,6 +97,7 @@ impl<'a> RepairSources<'a> {
         let bucket = self.bucket.as_ref()?;
         let log = self.replica.lineage();
         let end = bucket.uploaded_end(self.replica, &log).filter(|end| offset < *end)?;
+        // Present the uploaded offsets as offloaded, so that remote storage serves them.
         let log = Lineage { local_start: end, ..log };
         let max_bytes = bytes.min(MAX_BYTES);
         let read =
@@ -183,6 +184,7 @@ impl<'a> RepairSources<'a> {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         spawn_job_on(&runtime, async move { drop(sender.send(connection.fetch(request).await)) });
         let Ok(Ok(response)) = receiver.recv_timeout(TIMEOUT) else {
+            // Leave `None` in the map, so that this attempt does not ask the broker again.
             slot.take().inspect(|(connection, _)| connection.close());
             return None;
         };

@@ -221,6 +221,7 @@ impl CleanerRun<'_> {
             });
             match read {
                 Ok(true) => {}
+                // The map is full, so the rest of the dirty range is left to a later cleaning.
                 Ok(false) => break,
                 // Retention has also deleted all older records, which this segment's keys could have
                 // superseded.
@@ -415,6 +416,7 @@ impl IoThrottle for CleanerRun<'_> {
             _ => Duration::ZERO,
         };
         let mut wait = self.throttle.wait_after(bytes, planned, now).max(pause);
+        // End the wait early if the rate is changed or the cleaning must abort.
         while !wait.is_zero() && rate() == planned && self.should_continue() {
             let pause = wait.min(MAX_PAUSE);
             self.alarm.pause(pause);

@@ -187,6 +187,8 @@ impl Replica {
             }
             let mut effects = Effects::default();
             state.partition.on(now, Event::LeaderAnswered { log_start: fetched.log_start }, &mut effects);
+            // The core has decided to clear the log. The response still applies only if that succeeds, and
+            // the empty log ends at the fetched offset.
             if effects.truncate_fully_at.is_some() {
                 self.perform(state, &mut effects);
                 if state.partition.log_end() != fetched.offset || !state.partition.matches_leader() {

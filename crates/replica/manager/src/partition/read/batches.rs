@@ -40,6 +40,7 @@ impl Replica {
         let mut batches = Vec::new();
         let mut parts = records.into_iter();
         while let Some(part) = parts.next() {
+            // A part contains either batches in memory, or a range of a segment file with whole batches.
             match &part {
                 FramePart::Bytes(run) => {
                     let mut run = run.clone();

@@ -96,6 +96,7 @@ impl Replica {
     /// Returns the first offset that is not in remote storage. `None` if that is unknown, or without tiering.
     pub(crate) fn uploaded_end(&self, view: &PartitionView) -> Option<Offset> {
         let uploaded_end = self.tiering().and(self.remote())?.uploaded_end(self, &self.lineage_of(view));
+        // Even if the remote segments are not known yet, a log that is entirely local can report its start.
         uploaded_end.or((view.log_start == view.local_start).then_some(view.log_start))
     }
 
@@ -116,6 +117,7 @@ impl Replica {
                 let Some(Poll::Ready(found)) = self.remote().map(search) else {
                     return Err(ErrorCode::REQUEST_TIMED_OUT);
                 };
+                // Return a match or an error. The local log is searched only if remote storage has no match.
                 if found != Ok(None) {
                     return found;
                 }

@@ -51,6 +51,7 @@ impl Replica {
         None
     }
 
+    /// True if the batch belongs to an aborted transaction. `None` if the lookup fails.
     fn is_of_aborted(&self, header: &BatchHeader) -> Option<bool> {
         if !header.is_transactional() {
             return Some(false);

@@ -42,9 +42,12 @@ impl Replica {
             let Some(mut later) = self.aborted(from..end) else {
                 return ReadResult::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
             };
+            // If a segment was offloaded meanwhile, its abort markers may be in neither list, so read again.
             if self.is_offloaded(view.local_start, &view) {
                 return self.read(request);
             }
+            // Take the transactions with local markers from the local list, and all others from the remote
+            // one.
             later.retain(|one| one.last_offset >= view.local_start);
             aborted.retain(|one| later.iter().all(|local| local.first_offset != one.first_offset));
             aborted.extend(later);

@@ -194,11 +194,13 @@ fn abort_markers(
 /// offsets for these markers, or too many for one segment.
 #[must_use]
 pub fn placeholder_batches(prefix: &RemotePrefix, end: Offset, time: Millis) -> Option<Vec<StampedBatch>> {
+    // The conversion fails for a gap that is too large for one segment. An empty gap needs no batches.
     if i32::try_from(end - prefix.local_start).ok()? == 0 {
         return Some(Vec::new());
     }
     let (epoch, _) = prefix.epochs.latest()?;
     let lost = LostMarkers::new(&prefix.producers, Some(prefix.local_start..end));
+    // No outcome is known, so each open transaction gets an abort marker.
     let SyntheticMarkers { by_gap, undecided } = lost.decide(&KnownOutcomes::default());
     let mut markers = by_gap.concat();
     // The snapshot of a remote segment may lack the producer's batches, and therefore their timestamps.

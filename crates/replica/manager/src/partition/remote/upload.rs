@@ -184,6 +184,8 @@ impl SegmentUpload {
             headers.extend(chunk.batches().map(|(_, header, _)| header));
             Ok(each(chunk.bytes, &headers))
         });
+        // If the log was truncated or removed, or the segment deleted, a failed read is no sign of
+        // corruption.
         if SealedSegment::are_outdated(std::slice::from_ref(&self.sealed)) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }

@@ -160,6 +160,7 @@ impl FetcherManager {
         let mut touched: HashMap<FetcherId, Arc<FetcherDriver>> = HashMap::new();
         for (replica, following) in changes {
             let key = replica.id();
+            // Remove the partition from its previous fetcher.
             if let Some(id) = fetchers.assigned.remove(&key)
                 && let Some(task) = fetchers.tasks.get(&id)
             {
@@ -169,6 +170,7 @@ impl FetcherManager {
             if following.leader == NO_LEADER || replica.is_offline() {
                 continue;
             }
+            // Assign it to a fetcher of the new leader, and start that fetcher if it does not exist yet.
             let id = (following.leader, fetcher_of(&replica.name, fetchers.per_leader));
             let count = fetchers.tasks.len();
             let task = fetchers.tasks.entry(id).or_insert_with(|| {
@@ -184,6 +186,7 @@ impl FetcherManager {
             touched.insert(id, Arc::clone(task));
             fetchers.assigned.insert(key, id);
         }
+        // Stop the fetchers that have no partitions left, and let the others see their changes.
         for (id, task) in touched {
             if task.core.lock().is_empty() {
                 task.stop();
@@ -203,6 +206,8 @@ impl FetcherManager {
         let now = self.registry.clock.ticks();
         let fetchers = self.fetchers.lock();
         if let Some(task) = fetchers.assigned.get(&replica.id()).and_then(|id| fetchers.tasks.get(id)) {
+            // Nothing has failed here, but the same call fits: it sets the new position, and fetches from
+            // there after a backoff.
             task.core.lock().apply_failed(&replica.id(), epoch, position, now);
             task.wake();
         }

@@ -15,6 +15,10 @@
 //! complete before the next Fetch reports that offset. The partitions of a large response are appended in
 //! parallel by jobs ([`appenders`]).
 //!
+//! After an error, or while its disk is stalled, a partition is paused for a backoff
+//! ([`FetcherCore::pause`]). In this file, the flag of that call is always `false`, which means that the
+//! partition is fetched again afterward, without asking for the leader's offsets first.
+//!
 //! A call that blocks on a stalled disk cannot be canceled, and would stop the partitions on other disks too.
 //! Such calls therefore run under a [`TaskDiskUse`], which records the log directory in use. The disk
 //! watchdog can then start a new task for the same [`FetcherDriver`], and the old one exits with [`Replaced`]
@@ -68,7 +72,7 @@ pub(super) struct FetcherDriver {
     appenders: Mutex<Appenders>,
     /// The connection to the leader. `None` while the leader's address is unknown.
     link: Mutex<Option<Arc<dyn LeaderConnection>>>,
-    /// Notified after changes of the core or the link.
+    /// Notified after changes of the core or the connection.
     changed: Notify,
     stopped: AtomicBool,
     /// The log directory that the current task is using.
@@ -209,7 +213,7 @@ impl FetcherDriver {
         }
     }
 
-    /// Waits until the core or the link changes, or `ms` have passed.
+    /// Waits until the core or the connection changes, or `ms` have passed.
     async fn wait(&self, ms: Option<i64>) {
         let changed = self.changed.notified();
         match ms {
@@ -233,6 +237,7 @@ impl FetcherDriver {
         }
     }
 
+    /// Sends one Fetch and applies its response, or tells the core that it was interrupted or has failed.
     async fn fetch(
         &self,
         disk_use: &TaskDiskUse,
@@ -262,6 +267,7 @@ impl FetcherDriver {
         let mut response = std::pin::pin!(response);
         loop {
             let now = self.clock.ticks();
+            // Interruptions are rate-limited, so the core also says when the next one is allowed.
             let (at, wants_interrupt) = {
                 let mut core = self.core.lock();
                 (core.interrupt_at(now), core.wants_interrupt())
@@ -283,11 +289,13 @@ impl FetcherDriver {
     fn apply(&self, disk_use: &TaskDiskUse, response: FetchResponse, now: Millis) -> Result<(), Replaced> {
         let Some(registry) = self.registry.upgrade() else { return Ok(()) };
         let error = ErrorCode(response.error_code);
+        // After a session error, or if the session was reset meanwhile, the partitions must be ignored.
         if !self.core.lock().on_response(now, error, response.session_id) {
             tracing::debug!("Fetch from leader {}: {error}", self.leader);
             return Ok(());
         }
         let sizes = message::sizes(&response);
+        // The response counts against the memory pool until the last of its partitions has been appended.
         let buffer = self.memory.hold(sizes.iter().map(|(_, bytes)| bytes).sum());
         let use_appenders =
             self.core.lock().record_response_sizes(&sizes, |key| self.has_throttle(&registry, *key));
@@ -368,6 +376,7 @@ impl FetcherDriver {
         let frame = &response.frame;
         let leader = LeaderRef { node: self.leader, epoch };
         let sent = LeaderRecords { leader, offset, records, high_watermark, log_start, frame };
+        // The `?` ends this task if it was replaced while the append was blocked on the disk.
         match disk_use.with(replica, || replica.append_as_follower(&sent))? {
             Ok(position) => {
                 let mut core = self.core.lock();

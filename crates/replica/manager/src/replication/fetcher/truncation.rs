@@ -30,6 +30,7 @@ pub(super) fn apply(
     }
     let mut results = BTreeMap::new();
     for in_dir in by_dir.into_values() {
+        // Any replica of the group can stand for the log directory that they share.
         let first = in_dir[0].1.replica;
         let threads = first.location().dir.storage.max_threads();
         let correct = |(index, Correction { replica, leader, event })| {

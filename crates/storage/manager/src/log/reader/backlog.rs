@@ -114,6 +114,7 @@ impl LogReader {
         let last =
             self.with_index(view, |index| index.blocks(view.handle.base, bytes.clone()).next_back())?;
         let Some(last) = last else { return Ok(bytes) };
+        // The three conditions: it is not the first block, the range ends inside it, and `bound` does not.
         let is_surplus =
             last.bytes.start > bytes.start && last.bytes.end > bytes.end && last.offsets.end <= bound;
         Ok(bytes.start..if is_surplus { last.bytes.start } else { last.bytes.end.min(bytes.end) })

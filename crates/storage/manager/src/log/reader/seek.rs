@@ -171,6 +171,7 @@ impl LogReader {
         let Some(VerifiedRange { view, backlog }) = loaded else { return Ok(LogSlice::default()) };
         let location = BatchLocation { view, ..location };
         let file = self.open_segment(&location.view.handle)?;
+        // Limit the read by `upper_bound` first, and then by `max_bytes`.
         let end = if args.upper_bound >= location.view.end {
             location.view.size
         } else {
@@ -225,6 +226,7 @@ impl LogReader {
         while let Some(header) = self.header(&mut scanner, &location.view, at)? {
             let next = at + header.size_in_bytes() as u64;
             if next > last {
+                // The first batch alone exceeds `max_bytes`.
                 if at == location.position && args.at_least_one_batch {
                     at = next;
                     end_offset = header.next_offset();

@@ -91,6 +91,8 @@ impl LogReader {
             if header.next_offset() <= log_start {
                 return Ok(None);
             }
+            // The header's timestamp is exact for a batch that has records and lies entirely after the log
+            // start. It also serves as an approximation if there is no memory to read the batch.
             if (header.base_offset >= log_start && header.records_count > 0)
                 || !may_read(&header, reserve_memory)
             {
@@ -103,6 +105,7 @@ impl LogReader {
                         .map_err(|_| self.bad_record(view, at))?,
                 );
             }
+            // `None` continues the walk.
             Ok(None::<()>)
         })?;
         Ok(max)

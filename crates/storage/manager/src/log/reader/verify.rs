@@ -62,6 +62,7 @@ impl LogReader {
         bytes: Range<u64>,
     ) -> Result<Result<SegmentView, CorruptRange>, StorageError> {
         let base = view.handle.base;
+        // The start of the first overlapping block, the last such block, and the segment's size.
         let (span, size) = self.with_index(view, |index| {
             let mut blocks = index.blocks(base, bytes.clone());
             (
@@ -210,6 +211,7 @@ impl LogReader {
         out: &mut [u8],
         read: impl Fn(u64, &mut [u8]) -> Result<usize, StorageError> + Copy,
     ) -> Result<(), StorageError> {
+        // Only corruption and a missing file are turned into zeros, and not if the log was removed.
         let got = match read(position, out) {
             Err(error) if self.is_removed() || !(error.is_corruption() || error.is_not_found()) => {
                 return Err(error);

@@ -159,6 +159,8 @@ async fn write(
         end = block_in_place(|| append(pending_leader, end, &batches, log_start))?;
     }
     block_in_place(|| {
+        // If no record remains, the log is emptied. Otherwise it must reach the end of the backup, even if
+        // the last offsets have no records.
         if log_start == last.end {
             pending_leader.begin_restore(log_start).ok_or(NO_DISK)?;
         } else if end < Some(last.end) {

@@ -100,6 +100,8 @@ impl VerifiedBackup {
         let mut chunks = stream::iter(downloads).buffered(PARALLEL);
         let mut count = 0;
         while let Some(chunk) = chunks.next().await {
+            // A failure of object storage fails the call, while a corrupt chunk is recorded and ends the
+            // chain.
             let Ok(batches) = chunk?.map_err(|corruption| self.corruption.push(corruption)) else { break };
             for batch in &batches {
                 self.connectors.observe(batch);

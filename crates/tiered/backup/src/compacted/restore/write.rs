@@ -81,6 +81,7 @@ fn finish(mut log: Log, last: &ChunkName) -> Result<(), StorageError> {
     } else if log.log_end() < last.end {
         append(&mut log, &[empty_last_batch(last)], last.log_start)?;
     }
+    // The producer snapshot is empty, because backed-up batches have no producer ids.
     log.advance_log_start(last.log_start, b"")?;
     log.set_high_watermark(log.log_end());
     log.close()

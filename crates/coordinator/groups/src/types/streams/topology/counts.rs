@@ -123,8 +123,8 @@ impl<'a> PartitionCounts<'a> {
             for sink in &subtopology.repartition_sink_topics {
                 self.derived.entry(&**sink).or_insert(count);
                 for reader in readers.remove(&**sink).unwrap_or_default() {
-                    // The queue holds (pass, index). A reader at or before this index is visited in the next
-                    // pass.
+                    // The queue holds (round, index). A reader at or before this index is visited in the next
+                    // round.
                     queue.insert((round + usize::from(reader <= index), reader));
                 }
             }

@@ -100,6 +100,7 @@ impl FetcherDriver {
         let is_stuck = |appender: &mut Appender| appender.disk_use.replace_if_in(dir);
         let stuck: Vec<_> = self.appenders.lock().running.extract_if(.., is_stuck).collect();
         for key in stuck.into_iter().filter_map(|appender| appender.partition) {
+            // `false`: after the backoff, fetch again without asking for the leader's offsets.
             self.core.lock().pause(&key, false, self.clock.ticks());
             self.wake();
         }
@@ -111,6 +112,7 @@ impl FetcherDriver {
     async fn run_appender(&self, disk_use: &Arc<TaskDiskUse>) {
         let mut slice = TimeSlice::begin();
         while let Some(append) = self.next_append(disk_use) {
+            // The only error is that this job was replaced.
             if self.append(disk_use, &append, self.clock.ticks()).is_err() {
                 return;
             }
@@ -132,6 +134,7 @@ impl FetcherDriver {
         if self.is_stopped() {
             appenders.queue.clear();
         }
+        // A job that is no longer listed has been replaced.
         let at = appenders.running.iter().position(|appender| Arc::ptr_eq(&appender.disk_use, disk_use))?;
         let next = appenders.queue.pop_front();
         match &next {

@@ -77,6 +77,7 @@ impl FetcherDriver {
             let Some(replica) = registry.by_name(&name) else { continue };
             match range {
                 Some(range) => leader_ranges.push((replica, LeaderRef { node: self.leader, epoch }, range)),
+                // The leader has answered with an error. `true` repeats the lookup after the backoff.
                 None => self.core.lock().pause(&replica.id(), true, now),
             }
         }
@@ -104,6 +105,7 @@ impl FetcherDriver {
                 // repeated.
                 Ok(None) => self.core.lock().pause(&key, true, now),
                 Err(FollowError::Offline) => self.core.lock().mark_failed(&key),
+                // `false` resumes with an ordinary Fetch after the backoff.
                 Err(_) => self.core.lock().pause(&key, false, now),
             }
         }
@@ -145,6 +147,7 @@ async fn request_ranges(
     node: NodeId,
     partitions: &[OutOfRangePartition],
 ) -> Result<Vec<Option<LeaderOffsets>>, LeaderRequestError> {
+    // Sends one ListOffsets request, for the partitions for which `timestamp` returns a value.
     let list_offsets = async |timestamp: &(dyn Fn(&OutOfRangePartition) -> Option<i64> + Sync)| {
         let queries: Vec<_> = partitions
             .iter()
