@@ -24,7 +24,7 @@ pub(crate) fn start(node: &NodeContext, replicas: &Arc<ReplicaManager>, controll
     let used = &node.exporter.metrics().memory;
     used.add(MemoryPool::BufferPools.name(), connections.buffers(), BufferPool::kept);
     replicas.start_replication(ReplicationContext {
-        links: Arc::new(connections),
+        connector: Arc::new(connections),
         controller: Arc::new(controller),
         runtime: tokio::runtime::Handle::current(),
     });

@@ -92,7 +92,7 @@ pub struct ContinuousBalancer {
     mover: Mover,
     /// Minimum delay between the end of the running plan and the next plan, in milliseconds. `None` if no
     /// plan is running.
-    pause_ms: Option<i64>,
+    delay_after_plan_ms: Option<i64>,
     /// Earliest time of the next plan.
     next_plan: Option<Millis>,
     /// Earliest time of the next plan for lost replicas.
@@ -135,22 +135,22 @@ impl ContinuousBalancer {
         if progress.end.is_none() {
             // Moves are running. If they were adopted from an earlier balancer, no delay was set for them
             // yet.
-            self.pause_ms.get_or_insert(policy.interval_ms);
-        } else if let Some(pause_ms) = self.pause_ms.take() {
+            self.delay_after_plan_ms.get_or_insert(policy.interval_ms);
+        } else if let Some(delay_ms) = self.delay_after_plan_ms.take() {
             ended = progress.end;
             // The running plan has just ended, so the delay before the next one begins.
             let intervals = if ended == Some(PlanEnd::Cancelled) { INTERVALS_AFTER_CANCEL } else { 1 };
-            self.pause_until(now.plus(pause_ms.max(policy.interval_ms.saturating_mul(intervals))));
+            self.postpone_plan_until(now.plus(delay_ms.max(policy.interval_ms.saturating_mul(intervals))));
         } else if policy.enabled && begun.is_none() && self.next_plan.is_none_or(|at| at <= now) {
             // No plan is running and the delay has passed. The partitions that were copied within the last
             // `PINNED_MS` are pinned, so that the next plan does not move them again for bytes or traffic.
             self.last_moved.retain(|_, at| now < at.plus(PINNED_MS));
             goals.pinned = self.last_moved.keys().copied().collect();
-            begun = self.plan(cluster, &goals, progress.pause.is_some(), now);
-            self.pause_until(now.plus(policy.interval_ms));
+            begun = self.plan_and_begin(cluster, &goals, progress.pause.is_some(), now);
+            self.postpone_plan_until(now.plus(policy.interval_ms));
         }
         if begun.is_some() {
-            self.pause_ms.get_or_insert(0);
+            self.delay_after_plan_ms.get_or_insert(0);
         }
         progress.moves_left += self.postponed.0;
         progress.bytes_left = progress.bytes_left.saturating_add(self.postponed.1);
@@ -201,7 +201,13 @@ impl ContinuousBalancer {
     }
 
     /// Makes a plan, and begins it unless moves are paused.
-    fn plan(&mut self, cluster: &Cluster, goals: &Goals, is_paused: bool, now: Millis) -> Option<Plan> {
+    fn plan_and_begin(
+        &mut self,
+        cluster: &Cluster,
+        goals: &Goals,
+        is_paused: bool,
+        now: Millis,
+    ) -> Option<Plan> {
         let plan = plan(cluster, goals);
         self.problems.clone_from(&plan.problems);
         self.nearly_full.clone_from(&plan.nearly_full);
@@ -211,14 +217,14 @@ impl ContinuousBalancer {
         }
         let copies = plan.moves.iter().filter(|one| one.copies_data());
         self.last_moved.extend(copies.map(|one| ((one.topic_id, one.index), now)));
-        let relieves = plan.moves.iter().any(|one| one.reason == Reason::Disk);
-        self.pause_ms = Some(if relieves { AFTER_RELIEF_MS } else { 0 });
+        let relieves_disk = plan.moves.iter().any(|one| one.reason == Reason::Disk);
+        self.delay_after_plan_ms = Some(if relieves_disk { AFTER_RELIEF_MS } else { 0 });
         self.mover.begin(plan.moves.clone());
         Some(plan)
     }
 
     /// Postpones the next plan until `at`, unless it is already postponed for longer.
-    fn pause_until(&mut self, at: Millis) {
+    fn postpone_plan_until(&mut self, at: Millis) {
         self.next_plan = self.next_plan.max(Some(at));
     }
 
@@ -233,8 +239,8 @@ impl ContinuousBalancer {
         let broker_states: Vec<_> = broker_states.collect();
         if broker_states != self.broker_states {
             self.broker_states = broker_states;
-            self.mover.outdate();
-            self.pause_until(settled);
+            self.mover.mark_outdated();
+            self.postpone_plan_until(settled);
         }
     }
 }

@@ -51,7 +51,7 @@ impl Broker {
 impl Cluster {
     /// Returns the brokers with a log directory that has failed or hangs.
     #[must_use]
-    pub fn with_offline_dirs(&self) -> BTreeSet<NodeId> {
+    pub fn brokers_with_offline_dirs(&self) -> BTreeSet<NodeId> {
         self.brokers.iter().filter(|broker| broker.has_offline_dir()).map(|broker| broker.id).collect()
     }
 
@@ -68,7 +68,11 @@ impl Cluster {
     }
 
     /// Returns the brokers of a partition's lost replicas.
-    pub(crate) fn lost(&self, goals: &Goals, partition: &Partition) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn brokers_with_lost_replica(
+        &self,
+        goals: &Goals,
+        partition: &Partition,
+    ) -> impl Iterator<Item = NodeId> {
         partition.replicas.iter().filter(|it| self.is_lost(goals, partition, it)).map(|it| it.broker)
     }
 
@@ -106,7 +110,7 @@ impl Cluster {
     /// replicas in log directories that are cordoned or above their limit. Neither does a partition without a
     /// leader, because pausing cannot help it.
     #[must_use]
-    pub fn pause(&self, goals: &Goals) -> Option<Pause> {
+    pub fn pause_reason(&self, goals: &Goals) -> Option<Pause> {
         let must_leave = |replica: &Replica| {
             let broker = self.broker(replica.broker);
             let dir = broker.zip(replica.dir).and_then(|(broker, at)| broker.dirs.get(at));

@@ -43,7 +43,7 @@ impl Topic {
 
     /// Returns the number of in-sync replicas that a partition needs: `min.insync.replicas`, capped at the
     /// number of replicas, not counting new ones that are still catching up.
-    fn minimum(&self, partition: &Partition) -> usize {
+    fn effective_min_isr(&self, partition: &Partition) -> usize {
         let counted =
             partition.replicas.iter().filter(|it| it.in_sync || !partition.adding.contains(&it.broker));
         self.min_in_sync.min(counted.count())
@@ -67,13 +67,14 @@ impl Cluster {
     /// that is down counts as out of sync, because the metadata may not know this yet.
     #[must_use]
     pub fn depending_on(&self, id: NodeId) -> Dependents {
-        let serves = |one: &Replica| one.in_sync && self.is_running(one.broker);
+        let is_serving = |one: &Replica| one.in_sync && self.is_running(one.broker);
         let mut dependents = Dependents::default();
-        for (topic, partition) in self.partitions().filter(|(_, one)| one.replica(id).is_some_and(serves)) {
-            let others = partition.replicas.iter().filter(|one| serves(one) && one.broker != id).count();
+        for (topic, partition) in self.partitions().filter(|(_, one)| one.replica(id).is_some_and(is_serving))
+        {
+            let others = partition.replicas.iter().filter(|one| is_serving(one) && one.broker != id).count();
             if others == 0 || !self.is_running(partition.leader) {
                 dependents.offline.push(topic.name_of(partition));
-            } else if others < topic.minimum(partition) {
+            } else if others < topic.effective_min_isr(partition) {
                 dependents.below_minimum.push(topic.name_of(partition));
             }
         }

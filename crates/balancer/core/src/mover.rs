@@ -97,7 +97,7 @@ impl Mover {
     /// Its moves replace the waiting ones. Returns `None` if no plan is needed, or if the mover is stopping.
     pub fn replace_lost(&mut self, cluster: &Cluster, goals: &Goals) -> Option<Plan> {
         let needs_move = cluster.partitions().any(|(topic, partition)| {
-            cluster.lost(goals, partition).next().is_some()
+            cluster.brokers_with_lost_replica(goals, partition).next().is_some()
                 && partition.leader >= 0
                 && !partition.is_moving()
                 && !self.running.contains_key(&topic.name_of(partition))
@@ -122,10 +122,10 @@ impl Mover {
     #[must_use]
     pub fn is_parked(&self, cluster: &Cluster) -> bool {
         let is_parked = |run: &RunningMove| {
-            let same = |now: &&Partition| now.target().eq(run.planned.to.iter().copied());
+            let has_planned_target = |now: &&Partition| now.target().eq(run.planned.to.iter().copied());
             run.planned
-                .find(cluster)
-                .filter(same)
+                .find_partition(cluster)
+                .filter(has_planned_target)
                 .is_some_and(|partition| cluster.waits_for_old_replica(partition))
         };
         self.waiting.is_empty() && !self.running.is_empty() && self.running.values().all(is_parked)
@@ -148,9 +148,9 @@ impl Mover {
             return false;
         }
         let Some(factor) = &goals.factor else { return false };
-        let mut own = self.running.values().filter(|run| run.planned.topic == factor.topic);
+        let mut topic_moves = self.running.values().filter(|run| run.planned.topic == factor.topic);
         self.waiting.iter().all(|one| one.is_urgent(cluster, goals))
-            && !own.any(|run| run.is_blocked(cluster))
+            && !topic_moves.any(|run| run.is_blocked(cluster))
     }
 
     /// True if the waiting moves were dropped, because the cluster has changed.
@@ -160,7 +160,7 @@ impl Mover {
     }
 
     /// Drops the waiting moves, and lets the running ones continue.
-    pub fn outdate(&mut self) {
+    pub fn mark_outdated(&mut self) {
         if !self.waiting.is_empty() {
             self.drop_waiting(PlanEnd::Outdated);
         }
@@ -205,16 +205,19 @@ impl Mover {
         now: Millis,
     ) -> (Actions, Progress) {
         let mut actions = Actions::default();
-        let other = self.adopt(cluster, goals, now);
+        let foreign_move = self.adopt_running(cluster, goals, now);
         let (has_invisible_move, stuck) = self.check_running(cluster, goals, now, &mut actions);
-        let pause = cluster.pause(goals).or(other.map(Pause::OtherMove)).or(stuck.map(Pause::NoReplacement));
+        let pause = cluster
+            .pause_reason(goals)
+            .or(foreign_move.map(Pause::OtherMove))
+            .or(stuck.map(Pause::NoReplacement));
         // No further move starts while the snapshot lacks a running move, which another tool may have
         // cancelled.
         if !has_invisible_move {
             self.put_urgent_first(cluster, goals);
-            self.start(cluster, goals, limits, pause.is_some(), now, &mut actions);
+            self.start_waiting(cluster, goals, limits, pause.is_some(), now, &mut actions);
         }
-        actions.config_changes = self.throttles(cluster, limits.throttle);
+        actions.config_changes = self.throttle_changes(cluster, limits.throttle);
         let moves_left = self.waiting.len() + self.running.len();
         let left = self.running.values().map(|run| run.bytes_left(cluster));
         let progress = Progress {
@@ -230,17 +233,19 @@ impl Mover {
 
     /// Adopts the balancer's running moves that this mover does not know yet. Returns a partition that
     /// another tool is moving, if any.
-    fn adopt(&mut self, cluster: &Cluster, goals: &Goals, now: Millis) -> Option<TopicPartition> {
+    fn adopt_running(&mut self, cluster: &Cluster, goals: &Goals, now: Millis) -> Option<TopicPartition> {
         // A move that `on_request_failed` put back into the queue may have started nevertheless.
         for planned in std::mem::take(&mut self.waiting) {
             let is_same = |now: &Partition| now.is_moving() && now.target().eq(planned.to.iter().copied());
-            if planned.find(cluster).is_some_and(is_same) && !self.running.contains_key(&planned.name()) {
+            if planned.find_partition(cluster).is_some_and(is_same)
+                && !self.running.contains_key(&planned.name())
+            {
                 self.running.insert(planned.name(), RunningMove::adopted(planned, now));
             } else {
                 self.waiting.push_back(planned);
             }
         }
-        let mut other = None;
+        let mut foreign_move = None;
         for (topic, partition) in cluster.partitions().filter(|(_, partition)| partition.is_moving()) {
             let name = topic.name_of(partition);
             if self.running.contains_key(&name) || running::is_stranded(cluster, goals, partition) {
@@ -248,10 +253,10 @@ impl Mover {
             }
             match running::adoptable_move(cluster, goals, topic, partition) {
                 Some(planned) => drop(self.running.insert(name, RunningMove::adopted(planned, now))),
-                None => drop(other.get_or_insert(name)),
+                None => drop(foreign_move.get_or_insert(name)),
             }
         }
-        other
+        foreign_move
     }
 
     /// Checks the running moves, and removes those that have ended. Returns two values:
@@ -290,13 +295,13 @@ impl Mover {
     /// Sorts the urgent moves to the front, beginning with the partitions that have the fewest healthy
     /// replicas.
     fn put_urgent_first(&mut self, cluster: &Cluster, goals: &Goals) {
-        self.waiting.make_contiguous().sort_by_cached_key(|one| match one.find(cluster) {
-            Some(partition) if one.is_urgent(cluster, goals) => {
+        self.waiting.make_contiguous().sort_by_cached_key(|planned| match planned.find_partition(cluster) {
+            Some(partition) if planned.is_urgent(cluster, goals) => {
                 // A snapshot does not show whether a dead broker is cordoned or unregistered. If it is, the
                 // controller rejects every move that keeps this broker. Such moves go last, so that they do
                 // not take all slots.
-                let is_refused =
-                    self.refused.contains(&one.name()) && one.to.iter().any(|id| !cluster.is_running(*id));
+                let is_refused = self.refused.contains(&planned.name())
+                    && planned.to.iter().any(|id| !cluster.is_running(*id));
                 (is_refused, cluster.healthy_replicas(partition))
             }
             _ => (true, usize::MAX),
@@ -304,7 +309,7 @@ impl Mover {
     }
 
     /// Starts the waiting moves for which their brokers have a slot. During a pause, only urgent ones start.
-    fn start(
+    fn start_waiting(
         &mut self,
         cluster: &Cluster,
         goals: &Goals,
@@ -321,7 +326,7 @@ impl Mover {
                 continue;
             }
             // The topic may have been deleted.
-            let Some(partition) = planned.find(cluster) else { continue };
+            let Some(partition) = planned.find_partition(cluster) else { continue };
             let is_unchanged = partition.brokers().eq(planned.from.iter().copied());
             if !is_unchanged && !partition.brokers().eq(planned.to.iter().copied()) {
                 // The replicas have changed since the plan was made.
@@ -331,8 +336,8 @@ impl Mover {
             let supersedes = planned.reason == Reason::Factor && cluster.is_blocked(partition);
             // A move keeps waiting while another move of its partition runs. It also waits for a slot, unless
             // its replicas have already changed to the target.
-            let is_taken = self.running.contains_key(&planned.name()) && !supersedes;
-            if is_taken || (is_unchanged && !slots.try_admit(&planned)) {
+            let has_running_move = self.running.contains_key(&planned.name()) && !supersedes;
+            if has_running_move || (is_unchanged && !slots.try_admit(&planned)) {
                 self.waiting.push_back(planned);
                 continue;
             }
@@ -343,7 +348,7 @@ impl Mover {
         let urgent_starves = !slots.will_free_urgent() && self.has_urgent_waiting(cluster, goals);
         if (self.running.is_empty() && !is_paused) || urgent_starves {
             // No slot will become free, which means that the waiting moves no longer fit the cluster.
-            self.outdate();
+            self.mark_outdated();
         }
     }
 }

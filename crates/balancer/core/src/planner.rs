@@ -46,17 +46,23 @@ const MAX_ROUNDS: usize = 32;
 /// The planner is deterministic. Goals that cannot be reached are listed in [`Plan::problems`].
 #[must_use]
 pub fn plan(cluster: &Cluster, goals: &Goals) -> Plan {
-    let leaves = |_: &Topic, partition: &Partition| partition.brokers().any(|id| goals.leaving.contains(&id));
+    let is_on_leaving_broker =
+        |_: &Topic, partition: &Partition| partition.brokers().any(|id| goals.leaving.contains(&id));
     plan_with_rack_policy(cluster, goals, &|withheld| match &goals.factor {
         Some(factor) => factor::plan(cluster, goals, factor, withheld),
-        None => improve(Model::new(cluster, goals, goals.only_leaving.then_some(&leaves), withheld), cluster),
+        None => improve(
+            Model::new(cluster, goals, goals.only_leaving.then_some(&is_on_leaving_broker), withheld),
+            cluster,
+        ),
     })
 }
 
 /// Plans only the moves that replace lost replicas. None of them depends on another move.
 pub(crate) fn plan_lost(cluster: &Cluster, goals: &Goals) -> Plan {
     let has_lost = |_: &Topic, partition: &Partition| {
-        cluster.lost(goals, partition).any(|id| !goals.only_leaving || goals.leaving.contains(&id))
+        cluster
+            .brokers_with_lost_replica(goals, partition)
+            .any(|id| !goals.only_leaving || goals.leaving.contains(&id))
     };
     let mut plan = plan_with_rack_policy(cluster, goals, &|withheld| {
         improve(Model::new(cluster, goals, Some(&has_lost), withheld), cluster)
@@ -67,21 +73,21 @@ pub(crate) fn plan_lost(cluster: &Cluster, goals: &Goals) -> Plan {
 
 /// Makes a plan, and counts its moves that reduce rack diversity. If the goals forbid such moves, plans again
 /// without them.
-fn plan_with_rack_policy(cluster: &Cluster, goals: &Goals, make: &dyn Fn(&Withheld) -> Plan) -> Plan {
-    let mut plan = make(&Withheld::new());
+fn plan_with_rack_policy(cluster: &Cluster, goals: &Goals, make_plan: &dyn Fn(&Withheld) -> Plan) -> Plan {
+    let mut plan = make_plan(&Withheld::new());
     debug_assert!(plan.moves.is_sorted_by_key(|one| one.reason), "the moves are sorted by reason");
     if !goals.keeps_racks {
-        plan.fewer_racks = FewerRacks::of(cluster, &plan.moves);
+        plan.fewer_racks = FewerRacks::from_moves(cluster, &plan.moves);
         return plan;
     }
     let mut withheld = Vec::new();
     withheld.extend(plan.moves.extract_if(.., |one| one.worsened_rack_loss(cluster).is_some()));
     if !withheld.is_empty() {
         // The remaining moves assumed that the withheld ones would happen, so they must be planned again.
-        plan = make(&withheld.iter().map(|one| (one.topic_id, one.index)).collect());
+        plan = make_plan(&withheld.iter().map(|one| (one.topic_id, one.index)).collect());
         withheld.extend(plan.moves.extract_if(.., |one| one.worsened_rack_loss(cluster).is_some()));
     }
-    plan.problems.extend(FewerRacks::of(cluster, &withheld).map(Problem::Racks));
+    plan.problems.extend(FewerRacks::from_moves(cluster, &withheld).map(Problem::Racks));
     plan
 }
 
@@ -99,7 +105,7 @@ fn improve(mut model: Model<'_>, cluster: &Cluster) -> Plan {
         }
         counts::even_topics(&mut model);
         weights::even_brokers(&mut model);
-        leaders::even(&mut model);
+        leaders::even_leaders(&mut model);
         counts::even_dirs(&mut model);
         weights::even_dirs(&mut model);
         if model.steps == steps {

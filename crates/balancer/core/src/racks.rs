@@ -22,7 +22,7 @@ pub enum RackLoss {
 impl RackLoss {
     /// Assesses a placement, given the rack of each replica. Brokers without a rack form one rack.
     #[must_use]
-    pub fn of(racks: &[Option<&str>], min_in_sync: usize) -> Self {
+    pub fn from_racks(racks: &[Option<&str>], min_in_sync: usize) -> Self {
         let remaining = |lost| racks.iter().filter(|rack| *rack != lost).count();
         match racks.iter().map(remaining).min().unwrap_or(0) {
             0 => Self::Offline,
@@ -36,18 +36,18 @@ impl Cluster {
     /// Assesses a partition of `topic` that has its replicas on these brokers.
     #[must_use]
     pub fn rack_loss(&self, topic: &Topic, brokers: &[NodeId]) -> RackLoss {
-        RackLoss::of(&self.racks(brokers), topic.min_in_sync)
+        RackLoss::from_racks(&self.racks(brokers), topic.min_in_sync)
     }
 
     /// True if the move from `from` to `to` reduces rack diversity: the loss of a rack would do more harm, or
     /// more replicas would share racks.
     pub(crate) fn reduces_rack_diversity(&self, topic: &Topic, from: &[NodeId], to: &[NodeId]) -> bool {
-        let used = |brokers| {
+        let distinct_racks = |brokers| {
             let racks = self.racks(brokers);
             (0..racks.len()).filter(|&at| !racks[..at].contains(&racks[at])).count()
         };
         let is_weaker = self.rack_loss(topic, to) > self.rack_loss(topic, from);
-        is_weaker || used(to) < used(from).min(to.len())
+        is_weaker || distinct_racks(to) < distinct_racks(from).min(to.len())
     }
 
     pub(crate) fn rack(&self, id: NodeId) -> Option<&str> {
@@ -89,11 +89,11 @@ impl Move {
 
 impl FewerRacks {
     /// Counts the moves that reduce rack diversity. Returns `None` if there are none.
-    pub(crate) fn of(cluster: &Cluster, moves: &[Move]) -> Option<Self> {
+    pub(crate) fn from_moves(cluster: &Cluster, moves: &[Move]) -> Option<Self> {
         let mut total = None;
-        for one in moves {
-            let Some(loss) = one.worsened_rack_loss(cluster) else { continue };
-            let empty = || Self { partitions: 0, offline: 0, below_minimum: 0, topic: one.topic.clone() };
+        for planned in moves {
+            let Some(loss) = planned.worsened_rack_loss(cluster) else { continue };
+            let empty = || Self { partitions: 0, offline: 0, below_minimum: 0, topic: planned.topic.clone() };
             let sum = total.get_or_insert_with(empty);
             sum.partitions += 1;
             sum.offline += usize::from(loss == RackLoss::Offline);

@@ -12,7 +12,7 @@ const WINDOW_MS: i64 = 600_000;
 /// Estimates traffic from the log sizes in the last snapshot and the running averages.
 #[derive(Debug, Default)]
 pub struct Traffic {
-    at: Option<Millis>,
+    last_snapshot_at: Option<Millis>,
     partitions: HashMap<(TopicId, i32), Sample>,
 }
 
@@ -30,7 +30,7 @@ struct Sample {
 impl Traffic {
     /// Sets [`Partition::traffic`](crate::Partition::traffic) in a new snapshot. It is 0 in the first one.
     pub fn estimate(&mut self, cluster: &mut Cluster, now: Millis) {
-        let elapsed_ms = self.at.replace(now).map_or(0, |at| now.0 - at.0);
+        let elapsed_ms = self.last_snapshot_at.replace(now).map_or(0, |at| now.0 - at.0);
         let earlier = std::mem::take(&mut self.partitions);
         for topic in &mut cluster.topics {
             for partition in &mut topic.partitions {

@@ -25,8 +25,8 @@ pub fn check_plan(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Result<(), R
     if (goals.only_leaving || goals.factor.is_some()) && is_reached(cluster, goals) {
         return Ok(());
     }
-    match cluster.pause(goals) {
-        Some(pause @ Pause::BrokerDown(_)) if !is_urgent(cluster, plan, goals) => {
+    match cluster.pause_reason(goals) {
+        Some(pause @ Pause::BrokerDown(_)) if !has_urgent_move(cluster, plan, goals) => {
             // The plan's problems are reported too, because they may remain when the broker is back.
             let problem = check_goals(cluster, plan, goals).err().map(|why| format!("{why} Besides, "));
             impossible(format!("{}{pause}", problem.unwrap_or_default()))
@@ -36,7 +36,7 @@ pub fn check_plan(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Result<(), R
 }
 
 /// True if the plan has an urgent move, which runs even during a pause.
-pub(crate) fn is_urgent(cluster: &Cluster, plan: &Plan, goals: &Goals) -> bool {
+pub(crate) fn has_urgent_move(cluster: &Cluster, plan: &Plan, goals: &Goals) -> bool {
     plan.moves.iter().any(|one| one.is_urgent(cluster, goals))
 }
 
@@ -52,17 +52,17 @@ pub(crate) fn check_goals(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Resu
     if let Some(factor) = &goals.factor {
         return impossible(format!("the replication factor of {} cannot change. {reasons}", factor.topic));
     }
-    let keeps = plan.after.iter().find(|load| load.replicas > 0 && goals.leaving.contains(&load.broker));
-    let Some(id) = keeps.map(|load| load.broker) else { return Ok(()) };
+    let undrained = plan.after.iter().find(|load| load.replicas > 0 && goals.leaving.contains(&load.broker));
+    let Some(id) = undrained.map(|load| load.broker) else { return Ok(()) };
     // Throttles of the balancer count as work, because an earlier run has left them and possibly its moves.
     let has_work = plan.moves.iter().any(Move::copies_data) || cluster.has_own_throttle();
     let only_offline = blocking().all(|it| matches!(it, Problem::Offline { .. }));
-    if is_urgent(cluster, plan, goals) || (has_work && (only_offline || !cluster.is_running(id))) {
+    if has_urgent_move(cluster, plan, goals) || (has_work && (only_offline || !cluster.is_running(id))) {
         return Ok(());
     }
     let mut kept = FirstFew::default();
-    let held = cluster.partitions().filter(|(_, partition)| partition.replica(id).is_some());
-    held.for_each(|(topic, partition)| kept.push(topic.name_of(partition)));
+    let its_partitions = cluster.partitions().filter(|(_, partition)| partition.replica(id).is_some());
+    its_partitions.for_each(|(topic, partition)| kept.push(topic.name_of(partition)));
     impossible(format!("broker {id} cannot be drained. It still has {kept}. {reasons}"))
 }
 

@@ -62,13 +62,13 @@ pub fn start(context: BalancerContext) -> Task {
 async fn wait_for_setting(mut context: BalancerContext) {
     while context.configs.wait_for(|config| config.balance.enable).await.is_ok() {
         let runtime = Handle::current();
-        let own = context.clone();
+        let thread_context = context.clone();
         // The channel carries no message. If this task is dropped, `runs` is closed, which ends the thread.
         // If the thread ends, `ended` resolves.
         let (mut runs, ended) = oneshot::channel::<()>();
         let work = move || {
             runtime.block_on(async {
-                tokio::select! { biased; () = runs.closed() => {}, () = run(own) => {} }
+                tokio::select! { biased; () = runs.closed() => {}, () = run(thread_context) => {} }
             });
         };
         if let Err(error) = Thread::start("ottla-balancer", work) {
@@ -89,7 +89,7 @@ async fn run(context: BalancerContext) {
         counts.enabled.set(config.enable.into());
         // Leftover throttles count as work even if the balancer is disabled, because the broker that had to
         // remove them may have failed first.
-        let has_work = config.enable || (active.is_none() && context.sees_throttle());
+        let has_work = config.enable || (active.is_none() && context.has_leftover_throttle());
         match (context.client_options_if_active(), &active) {
             (Some(client), None) if has_work => {
                 info!("This broker runs the balancer, because it has the lowest id of all running brokers");
@@ -143,7 +143,7 @@ impl BalancerContext {
     }
 
     /// True if a topic has a throttle of the balancer.
-    fn sees_throttle(&self) -> bool {
+    fn has_leftover_throttle(&self) -> bool {
         let image = self.image.get();
         let mut lists = image.configs.iter().filter_map(|(_, values)| values.get(ThrottledReplicas::KEYS[1]));
         lists.any(|list| ThrottledReplicas::is_own(list))
@@ -202,18 +202,19 @@ impl ActiveBalancer {
         let interval = Duration::from_millis(policy.interval_ms.unsigned_abs());
         let begin = context.clock.ticks();
         let outcome = self.step(context, policy).await;
-        let soon = pause_after(Duration::from_millis((context.clock.ticks().0 - begin.0).unsigned_abs()));
+        let busy_delay =
+            pause_after(Duration::from_millis((context.clock.ticks().0 - begin.0).unsigned_abs()));
         match outcome {
             Ok(report) => {
                 update_metrics(&context.counts, &report);
                 self.logger.on_step_succeeded();
-                let pause = if report.is_busy { soon } else { interval.max(soon) };
+                let pause = if report.is_busy { busy_delay } else { interval.max(busy_delay) };
                 (policy.enabled || report.progress.end.is_none()).then_some(pause)
             }
             Err(error) => {
                 context.counts.stuck.set(1);
                 self.logger.on_step_failed(&error);
-                Some(soon.max(RETRY))
+                Some(busy_delay.max(RETRY))
             }
         }
     }

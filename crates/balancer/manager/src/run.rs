@@ -23,7 +23,7 @@ use ottla_types::{Clock, ErrorCode, Millis, NodeId};
 
 use crate::{
     BalancerSnapshot,
-    check::{check_goals, is_reached, is_urgent},
+    check::{check_goals, has_urgent_move, is_reached},
     pause_after, send_actions,
 };
 
@@ -109,7 +109,7 @@ pub struct PlanRun<'a, O> {
     /// The error that ends the run, as soon as its moves are cancelled.
     error: Option<RunError>,
     /// Remaining number of follow-up plans. See [`MAX_FOLLOW_UPS`].
-    follow_ups: usize,
+    follow_ups_left: usize,
     /// The number of finished moves when the last plan began, and the number of plans since that count last
     /// changed.
     idle: (usize, usize),
@@ -129,7 +129,7 @@ impl<'a, O: Operator> PlanRun<'a, O> {
             mover: Mover::default(),
             operator,
             error: None,
-            follow_ups: MAX_FOLLOW_UPS,
+            follow_ups_left: MAX_FOLLOW_UPS,
             idle: (0, 0),
             cordon_wait_steps: 0,
             has_cordons: true,
@@ -158,7 +158,7 @@ impl<'a, O: Operator> PlanRun<'a, O> {
                     }
                     refusals = 0;
                 }
-                Err(error) if is_final(&error) || (!error.is_retriable() && refusals >= MAX_REFUSALS) => {
+                Err(error) if is_fatal(&error) || (!error.is_retriable() && refusals >= MAX_REFUSALS) => {
                     // The first fatal error makes the run cancel its moves before it ends. If that fails too,
                     // the run ends at once with the first error.
                     if let Some(first) = self.error.replace(error.into()) {
@@ -180,7 +180,7 @@ impl<'a, O: Operator> PlanRun<'a, O> {
         // After a move off a full disk, the disk looks as full as before until the broker has deleted the
         // replica's files. A follow-up plan would move even more replicas off it, so none is made.
         if plan.moves.iter().any(|one| one.reason == Reason::Disk) {
-            self.follow_ups = 0;
+            self.follow_ups_left = 0;
         }
         self.mover.begin(plan.moves.clone());
     }
@@ -248,7 +248,7 @@ impl<'a, O: Operator> PlanRun<'a, O> {
                 return Ok(None);
             }
             Some(_) if has_one_goal && is_reached => return done,
-            Some(PlanEnd::Done) if is_reached && self.follow_ups == 0 => return done,
+            Some(PlanEnd::Done) if is_reached && self.follow_ups_left == 0 => return done,
             // The goal is reached, and the remaining moves only wait for unhealthy replicas. They belong to
             // another command or to the continuous balancer, so this run need not wait for them.
             None if has_one_goal && is_reached && self.mover.is_parked(cluster) => return done,
@@ -279,8 +279,9 @@ impl<'a, O: Operator> PlanRun<'a, O> {
     fn plan_again(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<RunOutcome>, RunError> {
         // A pause normally postpones the next plan. The drain of a dead broker does not wait for other
         // unhealthy brokers, however, so that it can end with the list of partitions that cannot move.
-        let pauses = progress.pause.is_some() && self.goals.leaving.iter().all(|id| cluster.is_running(*id));
-        if pauses && self.goals.factor.is_none() && self.goals.failed_dirs.is_empty() {
+        let pause_applies =
+            progress.pause.is_some() && self.goals.leaving.iter().all(|id| cluster.is_running(*id));
+        if pause_applies && self.goals.factor.is_none() && self.goals.failed_dirs.is_empty() {
             return Ok(None);
         }
         // Sizes and traffic change all the time, so only the plan that the user has seen may move replicas to
@@ -295,18 +296,19 @@ impl<'a, O: Operator> PlanRun<'a, O> {
         }
         // The new plan cannot begin during a pause unless it has an urgent move. Its goals are checked anyway
         // if a leaving broker is down, as explained above.
-        let waits = progress.pause.is_some() && !is_urgent(cluster, &next, &self.goals);
-        if !(waits && pauses) {
+        let must_wait = progress.pause.is_some() && !has_urgent_move(cluster, &next, &self.goals);
+        if !(must_wait && pause_applies) {
             check_goals(cluster, &next, &self.goals)?;
         }
-        if waits {
+        if must_wait {
             return Ok(None);
         }
         if next.moves.is_empty() && is_reached(cluster, &self.goals) {
             return Ok(Some(RunOutcome::Done(progress.finished)));
         }
         // Only a plan that was carried out completely uses up a follow-up.
-        self.follow_ups = self.follow_ups.saturating_sub(usize::from(progress.end == Some(PlanEnd::Done)));
+        self.follow_ups_left =
+            self.follow_ups_left.saturating_sub(usize::from(progress.end == Some(PlanEnd::Done)));
         // Counts the consecutive plans during which no move has finished.
         self.idle = (progress.finished, if self.idle.0 == progress.finished { self.idle.1 + 1 } else { 0 });
         if self.idle.1 > MAX_IDLE_PLANS {
@@ -319,7 +321,7 @@ impl<'a, O: Operator> PlanRun<'a, O> {
 }
 
 /// True if another attempt cannot succeed.
-fn is_final(error: &Error) -> bool {
+fn is_fatal(error: &Error) -> bool {
     const FINAL: &[ErrorCode] = &[
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
         ErrorCode::TOPIC_AUTHORIZATION_FAILED,

@@ -72,8 +72,9 @@ impl BalancerSnapshot {
             // A partition's size is that of its leader's log, or of its largest replica if the leader has not
             // reported one.
             let sizes = || partition.replicas.iter().map(|replica| replica.bytes);
-            let led = partition.replica(partition.leader).filter(|leader| leader.dir.is_some());
-            partition.bytes = led.map(|leader| leader.bytes).or_else(|| sizes().max()).unwrap_or(0);
+            let leader_replica = partition.replica(partition.leader).filter(|leader| leader.dir.is_some());
+            partition.bytes =
+                leader_replica.map(|leader| leader.bytes).or_else(|| sizes().max()).unwrap_or(0);
             for id in partition.brokers() {
                 brokers.entry(id).or_insert_with(|| Broker { id, ..Broker::default() });
             }
@@ -81,15 +82,15 @@ impl BalancerSnapshot {
         cluster.brokers = brokers.into_values().collect();
         check_visible(client, unknown.difference(&names)).await?;
         let mut snapshot = Self { id, nodes, cluster };
-        if snapshot.silent().next().is_some() {
-            snapshot.renew_in_sync(&client.topics().await?);
+        if snapshot.unresponsive_brokers().next().is_some() {
+            snapshot.refresh_isrs(&client.topics().await?);
         }
         Ok(snapshot)
     }
 
     /// Refreshes the ISRs from newer metadata. They may have changed while waiting for an unresponsive
     /// broker, and they determine whether a move may be cancelled.
-    fn renew_in_sync(&mut self, newer: &[ottla_client::Topic]) {
+    fn refresh_isrs(&mut self, newer: &[ottla_client::Topic]) {
         let newer: BTreeMap<_, _> = newer.iter().map(|topic| (topic.id, &topic.partitions)).collect_tree();
         for topic in &mut self.cluster.topics {
             let Some(newer) = newer.get(&topic.id) else { continue };
@@ -101,7 +102,7 @@ impl BalancerSnapshot {
 
     /// Returns the brokers that do not respond although the controller has not fenced them. They may have
     /// just died, or be unreachable only from this client.
-    pub fn silent(&self) -> impl Iterator<Item = &Node> {
+    pub fn unresponsive_brokers(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| !node.fenced && !self.cluster.is_running(node.id))
     }
 
@@ -132,9 +133,9 @@ async fn topics_with_configs(
                 config => config?,
             };
             let mut at = TopicPartition::new(topic.name.as_str(), 0);
-            let partitions = topic.partitions.iter().map(|one| {
-                at.partition = one.index;
-                partition(one, moves.get(&at))
+            let partitions = topic.partitions.iter().map(|metadata| {
+                at.partition = metadata.index;
+                partition(metadata, moves.get(&at))
             });
             result.push(Topic {
                 partitions: partitions.collect(),
@@ -205,7 +206,7 @@ mod tests {
             topics: [metadata(1, &[1, 2]), metadata(2, &[1, 2])].map(to_snapshot_topic).into(),
         };
         let mut snapshot = BalancerSnapshot { id: String::new(), nodes: Vec::new(), cluster };
-        snapshot.renew_in_sync(&[metadata(3, &[1]), metadata(1, &[2])]);
+        snapshot.refresh_isrs(&[metadata(3, &[1]), metadata(1, &[2])]);
         let replicas = snapshot.cluster.partitions().flat_map(|(_, partition)| &partition.replicas);
         assert_eq!(replicas.map(|it| it.in_sync).collect::<Vec<_>>(), [false, true, true, true]);
     }

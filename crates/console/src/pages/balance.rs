@@ -201,7 +201,7 @@ async fn make_plan(request: &Request, goals: &mut Goals) -> Result<(Plan, Option
     if goals.leaving.iter().any(|id| snapshot.cluster.broker(*id).is_none()) {
         return Err(PageError::missing("The cluster has no such broker. Choose one from the list."));
     }
-    goals.failed_dirs = snapshot.cluster.with_offline_dirs();
+    goals.failed_dirs = snapshot.cluster.brokers_with_offline_dirs();
     let planned = plan(&snapshot.cluster, goals);
     let obstacle = check_plan(&snapshot.cluster, &planned, goals).err();
     Ok((

@@ -32,7 +32,7 @@ const CLUSTER_NAME: &str = "kafka-cluster";
 /// Everything in an ACL except its id. Two ACLs with equal contents are the same ACL.
 type AclKey = (i8, StrBytes, i8, StrBytes, StrBytes, i8, i8);
 
-fn contents(acl: &AccessControlEntryRecord) -> AclKey {
+fn acl_key(acl: &AccessControlEntryRecord) -> AclKey {
     let AccessControlEntryRecord { resource_type, pattern_type, operation, permission_type, .. } = *acl;
     let name = acl.resource_name.clone();
     let principal = acl.principal.clone();
@@ -54,12 +54,12 @@ impl DecisionBuilder<'_, '_> {
             return CreateAclsResponse::default()
                 .with_results(request.creations.iter().map(refused).collect());
         }
-        let mut existing: HashSet<AclKey> = self.image().security.acls.values().map(contents).collect();
-        let level = self.state.level();
+        let mut existing: HashSet<AclKey> = self.image().security.acls.values().map(acl_key).collect();
+        let level = self.state.metadata_version();
         let results = request.creations.iter().map(|creation| {
-            result(check(creation, level).map(|()| {
-                let acl = record(creation);
-                if existing.insert(contents(&acl)) {
+            result(validate_acl(creation, level).map(|()| {
+                let acl = acl_record(creation);
+                if existing.insert(acl_key(&acl)) {
                     let id = self.new_acl_id();
                     self.add(acl.with_id(id));
                 }
@@ -119,7 +119,7 @@ fn failed(error: &ApiError) -> DeleteAclsFilterResult {
 }
 
 /// Validates a new ACL for the given `metadata.version` level, with Kafka's error messages.
-fn check(acl: &AclCreation, level: i16) -> Result<(), ApiError> {
+fn validate_acl(acl: &AclCreation, level: i16) -> Result<(), ApiError> {
     let invalid = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     // Code 1 stands for any value. Only filters may use it.
     let name = |code: i8| if code == 1 { "ANY" } else { "UNKNOWN" };
@@ -170,7 +170,7 @@ fn check_host(host: &str, level: i16) -> Result<(), ApiError> {
     })
 }
 
-fn record(acl: &AclCreation) -> AccessControlEntryRecord {
+fn acl_record(acl: &AclCreation) -> AccessControlEntryRecord {
     // The strings are copied, because they would otherwise keep the request's whole frame in memory.
     let copy = |value: &StrBytes| wire(value);
     AccessControlEntryRecord::default()
@@ -183,7 +183,7 @@ fn record(acl: &AclCreation) -> AccessControlEntryRecord {
         .with_permission_type(acl.permission_type)
 }
 
-fn matching(acl: &AccessControlEntryRecord) -> DeleteAclsMatchingAcl {
+fn to_matching_acl(acl: &AccessControlEntryRecord) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl::default()
         .with_error_message(None)
         .with_resource_type(acl.resource_type)

@@ -47,13 +47,12 @@ impl DecisionBuilder<'_, '_> {
                 .partitions
                 .iter()
                 .map(|requested| {
-                    self.alter_one(request.broker_id.0, TopicId(topic.topic_id), requested).unwrap_or_else(
-                        |code| {
+                    self.alter_one_partition(request.broker_id.0, TopicId(topic.topic_id), requested)
+                        .unwrap_or_else(|code| {
                             alter_partition_response::PartitionData::default()
                                 .with_partition_index(requested.partition_index)
                                 .with_error_code(code.0)
-                        },
-                    )
+                        })
                 })
                 .collect();
             response.topics.push(
@@ -66,9 +65,9 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Records the ISR of one partition, which may complete a reassignment.
-    fn alter_one(
+    fn alter_one_partition(
         &mut self,
-        from: NodeId,
+        sender: NodeId,
         id: TopicId,
         requested: &alter_partition_request::PartitionData,
     ) -> Result<alter_partition_response::PartitionData, ErrorCode> {
@@ -76,21 +75,21 @@ impl DecisionBuilder<'_, '_> {
         let index = requested.partition_index;
         let partition = self.partition(&topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let isr = requested_isr(requested);
-        self.check_isr_request(from, &partition, requested, &isr)?;
+        self.check_isr_request(sender, &partition, requested, &isr)?;
         let is_synced = confirms_log_sync(&partition, &isr);
         // A former leader that was just replaced because its followers could not reach it stays out of the
         // ISR for a while (see `reachability`).
         let isr = self.without_deposed(&topic, &partition, isr)?;
         let after = match requested.unknown_tagged_fields.get(&USED_EPOCH_TAG) {
             Some(used) => Some(self.skip_epochs(&topic, index, &partition, used)?),
-            None => self.change(&topic, index, |change| {
+            None => self.change_partition(&topic, index, |change| {
                 change.isr = isr;
                 change.is_synced = is_synced;
                 change.recovery = LeaderRecoveryState::from_value(requested.leader_recovery_state);
             }),
         };
         let after = after.unwrap_or_else(|| Arc::clone(&partition));
-        if after.leader_epoch != partition.leader_epoch && after.leader != from {
+        if after.leader_epoch != partition.leader_epoch && after.leader != sender {
             // This change completed a reassignment that moved leadership away from the sender.
             return Err(ErrorCode::NEW_LEADER_ELECTED);
         }
@@ -135,7 +134,7 @@ impl DecisionBuilder<'_, '_> {
     /// could not resign again while the mark is still set.
     fn check_isr_request(
         &self,
-        from: NodeId,
+        sender: NodeId,
         partition: &Partition,
         requested: &alter_partition_request::PartitionData,
         isr: &[NodeId],
@@ -149,7 +148,7 @@ impl DecisionBuilder<'_, '_> {
         if requested.leader_epoch < partition.leader_epoch {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
-        if partition.leader != from {
+        if partition.leader != sender {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         if requested.partition_epoch < partition.partition_epoch {
@@ -157,8 +156,11 @@ impl DecisionBuilder<'_, '_> {
         }
         let mut sorted = isr.to_vec();
         sorted.sort_unstable();
-        let twice = sorted.windows(2).any(|pair| pair[0] == pair[1]);
-        if twice || !isr.contains(&from) || isr.iter().any(|node| !partition.replicas.contains(node)) {
+        let has_duplicates = sorted.windows(2).any(|pair| pair[0] == pair[1]);
+        if has_duplicates
+            || !isr.contains(&sender)
+            || isr.iter().any(|node| !partition.replicas.contains(node))
+        {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         let recovery = LeaderRecoveryState::from_value(requested.leader_recovery_state);
@@ -167,19 +169,20 @@ impl DecisionBuilder<'_, '_> {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         let epochs = requested.new_isr_with_epochs.iter();
-        let stale = epochs.into_iter().any(|member| {
+        let has_stale_epoch = epochs.into_iter().any(|member| {
             let registered = self.image().broker(member.broker_id.0).map(|broker| broker.epoch);
             member.broker_epoch != -1 && registered != Some(member.broker_epoch)
         });
-        let absent = |node: &NodeId| !self.image().broker(*node).is_some_and(|broker| broker.is_active());
+        let is_inactive =
+            |node: &NodeId| !self.image().broker(*node).is_some_and(|broker| broker.is_active());
         // A replica cannot join the ISR if its log directory is offline, or if it or the leader is marked
         // ineligible. Current members are exempt.
         let is_offline = |node: &NodeId| {
             let is_ineligible =
-                [*node, from].iter().any(|it| partition.directory_of(*it) == Some(INELIGIBLE));
+                [*node, sender].iter().any(|it| partition.directory_of(*it) == Some(INELIGIBLE));
             !partition.is_in_sync(*node) && (is_ineligible || !dir_online(self.image(), partition, *node))
         };
-        if stale || isr.iter().any(absent) || isr.iter().any(is_offline) {
+        if has_stale_epoch || isr.iter().any(is_inactive) || isr.iter().any(is_offline) {
             return Err(ErrorCode::INELIGIBLE_REPLICA);
         }
         Ok(())

@@ -85,21 +85,21 @@ impl DecisionBuilder<'_, '_> {
                 ..Default::default()
             });
         }
-        self.soft.forget(broker.id);
+        self.soft_state.forget(broker.id);
         response
     }
 
     /// Fences a broker whose session timed out. Moving its partitions away may take several decisions.
     pub(crate) fn fence_stale(&mut self, id: NodeId) {
         let Some(broker) = self.image().broker(id).filter(|broker| !broker.fenced).cloned() else { return };
-        if self.soft.has_session(id, broker.epoch) {
+        if self.soft_state.has_session(id, broker.epoch) {
             // Fencing can take several decisions. A heartbeat arrived before the last one, so the broker
             // stays unfenced.
             return;
         }
         if self.remove_from_partitions(id, MAX_CHANGES_PER_DECISION) {
             // Some partitions remain, so the timer fires again at once to continue in another decision.
-            self.soft.timers.set(Timer::SessionTimeout(id), self.ctx.now);
+            self.soft_state.timers.set(Timer::SessionTimeout(id), self.ctx.now);
         } else {
             self.set_fenced(&broker, true);
         }
@@ -113,11 +113,13 @@ impl DecisionBuilder<'_, '_> {
         since: Millis,
         evidence: BrokerLossEvidence,
     ) {
-        if self.check_broker_epoch(id, epoch).is_err() || self.soft.has_heartbeat_after(id, epoch, since) {
+        if self.check_broker_epoch(id, epoch).is_err()
+            || self.soft_state.has_heartbeat_after(id, epoch, since)
+        {
             return;
         }
         // Until its next heartbeat, the broker must not win an unclean election, even if it stays unfenced.
-        self.soft.recovery.suspect(id);
+        self.soft_state.recovery.suspect(id);
         if evidence == BrokerLossEvidence::RefusedConnection && self.is_last_in_sync(id) {
             // A refused connection does not prove that the broker is dead. Fencing it by mistake would take
             // the partitions offline whose only ISR member it is, or cause unclean elections, so it only
@@ -129,7 +131,7 @@ impl DecisionBuilder<'_, '_> {
             });
         } else {
             // Cancelling the timer ends the session, because `fence_stale` spares a broker that has one.
-            self.soft.timers.cancel(&Timer::SessionTimeout(id));
+            self.soft_state.timers.cancel(&Timer::SessionTimeout(id));
             self.fence_stale(id);
         }
     }
@@ -160,7 +162,7 @@ impl DecisionBuilder<'_, '_> {
     fn set_fenced(&mut self, broker: &BrokerRegistration, fenced: bool) {
         let id = broker.id;
         let epoch = broker.epoch;
-        if self.state.level() >= levels::REGISTRATION_CHANGES {
+        if self.state.metadata_version() >= levels::REGISTRATION_CHANGES {
             self.change_registration(broker, |change| change.fenced = if fenced { 1 } else { -1 });
         } else if fenced {
             self.add(FenceBrokerRecord { id, epoch, ..Default::default() });

@@ -75,11 +75,11 @@ impl DecisionBuilder<'_, '_> {
         }
         let mut response = IncrementalAlterConfigsResponse::default();
         for resource in &request.resources {
-            let twice = counts[&(resource.resource_type, resource.resource_name.as_str())] > 1;
-            let altered = if twice {
+            let is_duplicate = counts[&(resource.resource_type, resource.resource_name.as_str())] > 1;
+            let altered = if is_duplicate {
                 Err(duplicate_resource_error())
             } else {
-                alter(self.state, resource, &mut validation)
+                incremental_records(self.state, resource, &mut validation)
             };
             let (code, message) = self.add_changes(altered, request.validate_only);
             response.responses.push(
@@ -102,11 +102,11 @@ impl DecisionBuilder<'_, '_> {
         }
         let mut response = AlterConfigsResponse::default();
         for resource in &request.resources {
-            let twice = counts[&(resource.resource_type, resource.resource_name.as_str())] > 1;
-            let altered = if twice {
+            let is_duplicate = counts[&(resource.resource_type, resource.resource_name.as_str())] > 1;
+            let altered = if is_duplicate {
                 Err(duplicate_resource_error())
             } else {
-                replace(self.state, resource, &mut validation)
+                replacement_records(self.state, resource, &mut validation)
             };
             let (code, message) = self.add_changes(altered, request.validate_only);
             response.responses.push(
@@ -164,20 +164,20 @@ fn invalid_config(message: impl Into<String>) -> ApiError {
 
 /// Returns the resource that a request names, and the scope of its configs. The resource need not exist,
 /// because Kafka validates operations and values first.
-fn resource(kind: i8, name: &str) -> Result<(Scope, ConfigResource), ApiError> {
+fn parse_resource(kind: i8, name: &str) -> Result<(Scope, ConfigResource), ApiError> {
     let kind = ResourceType(kind);
     let scope = scope_of(kind).ok_or_else(|| invalid_request(format!("Unknown resource type {}", kind.0)))?;
     Ok((scope, ConfigResource { kind, name: name.into() }))
 }
 
 /// Returns the records that change individual configs of a resource.
-fn alter(
+fn incremental_records(
     state: &State,
     requested: &AlterConfigsResource,
     validation: &mut ValidationContext,
 ) -> Result<Vec<MetadataEntry>, ApiError> {
     check_config_operations(requested)?;
-    let (scope, resource) = resource(requested.resource_type, &requested.resource_name)?;
+    let (scope, resource) = parse_resource(requested.resource_type, &requested.resource_name)?;
     if internal_state::writes_state(requested) {
         return internal_state::decide(state, &resource, &requested.configs);
     }
@@ -191,7 +191,7 @@ fn alter(
         let written = after.as_deref() != before || resource.kind == ResourceType::BROKER;
         changes.push(ConfigChange { name: config.name.clone(), value: after, needs_record: written });
     }
-    let records = set(state, scope, &resource, &changes, validation)?;
+    let records = validated_records(state, scope, &resource, &changes, validation)?;
     mirrored::check(state, &resource, &changes).map(|()| records)
 }
 
@@ -207,11 +207,17 @@ pub(crate) fn alter_topic(
         needs_record: true,
     };
     let settings: Vec<ConfigChange> = changes.iter().map(setting).collect();
-    set(state, Scope::Topic, &ConfigResource::topic(topic), &settings, &mut ValidationContext::new(state))
+    validated_records(
+        state,
+        Scope::Topic,
+        &ConfigResource::topic(topic),
+        &settings,
+        &mut ValidationContext::new(state),
+    )
 }
 
 /// Returns the records that replace a resource's configuration.
-fn replace(
+fn replacement_records(
     state: &State,
     requested: &alter_configs_request::AlterConfigsResource,
     validation: &mut ValidationContext,
@@ -220,7 +226,7 @@ fn replace(
     check_distinct(names.clone().collect())?;
     let nulls = requested.configs.iter().filter(|config| config.value.is_none());
     check_no_nulls(&nulls.map(|config| config.name.as_str()).collect::<Vec<_>>())?;
-    let (scope, resource) = resource(requested.resource_type, &requested.resource_name)?;
+    let (scope, resource) = parse_resource(requested.resource_type, &requested.resource_name)?;
     let current = state.image.configs.get(&resource);
     let mut changes = Vec::with_capacity(requested.configs.len());
     for config in &requested.configs {
@@ -231,9 +237,9 @@ fn replace(
     }
     let names: HashSet<&str> = names.collect();
     // Configs that the request omits are deleted, except for Ottla's internal `ottla.state.*` keys.
-    let gone = current.keys().filter(|name| !names.contains(&***name) && !state::is_key(name));
-    changes.extend(gone.map(|name| ConfigChange { name: wire(name), value: None, needs_record: true }));
-    let records = set(state, scope, &resource, &changes, validation)?;
+    let omitted = current.keys().filter(|name| !names.contains(&***name) && !state::is_key(name));
+    changes.extend(omitted.map(|name| ConfigChange { name: wire(name), value: None, needs_record: true }));
+    let records = validated_records(state, scope, &resource, &changes, validation)?;
     mirrored::check(state, &resource, &changes).map(|()| records)
 }
 
@@ -246,7 +252,7 @@ struct ConfigChange {
 }
 
 /// Checks a resource's configuration as it will be after the change, and returns the records.
-fn set(
+fn validated_records(
     state: &State,
     scope: Scope,
     resource: &ConfigResource,

@@ -25,7 +25,7 @@ impl DecisionBuilder<'_, '_> {
         let refuse = |code: ErrorCode, why: &str| {
             response.clone().with_error_code(code.0).with_error_message(Some(wire(why)))
         };
-        if self.state.level() < levels::CONTROLLER_REGISTRATION {
+        if self.state.metadata_version() < levels::CONTROLLER_REGISTRATION {
             let why = "The current MetadataVersion is too old to support controller registrations.";
             return refuse(ErrorCode::UNSUPPORTED_VERSION, why);
         }
@@ -68,7 +68,7 @@ impl DecisionBuilder<'_, '_> {
                 ErrorCode::INVALID_REQUEST,
                 "Controller cannot unregister itself while it is active.".to_owned(),
             ))
-        } else if self.state.level() < levels::CONTROLLER_UNREGISTRATION {
+        } else if self.state.metadata_version() < levels::CONTROLLER_UNREGISTRATION {
             let why = "The current MetadataVersion is too old to support controller unregistration.";
             Some((ErrorCode::UNSUPPORTED_VERSION, why.to_owned()))
         } else if !self.image().controllers.contains_key(&id) {

@@ -26,7 +26,7 @@ impl State {
     /// Returns the log directory to record for a new replica. A broker with several directories chooses one
     /// itself and reports it later.
     pub(crate) fn new_dir(&self, node: NodeId) -> Uuid {
-        if self.level() < levels::DIRECTORIES {
+        if self.metadata_version() < levels::DIRECTORIES {
             return MIGRATING;
         }
         match self.image.broker(node).map(|broker| &broker.log_dirs[..]) {
@@ -44,7 +44,8 @@ impl State {
     /// because only the broker can map paths to directory ids.
     pub(crate) fn takes_replicas(&self, broker: &BrokerRegistration) -> bool {
         let setting = self.image.configs.broker(broker.id).get(CORDONED_DIRS);
-        if self.level() >= levels::CORDONED_DIRS && setting.is_some_and(|dirs| dirs.trim() == "*") {
+        if self.metadata_version() >= levels::CORDONED_DIRS && setting.is_some_and(|dirs| dirs.trim() == "*")
+        {
             return false;
         }
         let cordoned = broker.cordoned_log_dirs.as_deref().unwrap_or_default();
@@ -57,7 +58,7 @@ impl DecisionBuilder<'_, '_> {
     /// directories from its registration.
     pub(crate) fn on_dirs_failed(&mut self, broker: &BrokerRegistration, offline: &[Uuid], fenced: bool) {
         let failed: Vec<Uuid> = broker.log_dirs.iter().filter(|dir| offline.contains(dir)).copied().collect();
-        if failed.is_empty() || self.state.level() < levels::DIRECTORIES {
+        if failed.is_empty() || self.state.metadata_version() < levels::DIRECTORIES {
             return;
         }
         // A fenced broker needs no change, because fencing has already removed it from all ISRs, possibly in
@@ -85,7 +86,7 @@ impl DecisionBuilder<'_, '_> {
     ) -> AssignReplicasToDirsResponse {
         let mut result = AssignReplicasToDirsResponse::default();
         let id = request.broker_id.0;
-        let refusal = if self.state.level() < levels::DIRECTORIES {
+        let refusal = if self.state.metadata_version() < levels::DIRECTORIES {
             Err(ErrorCode::UNSUPPORTED_VERSION)
         } else {
             self.check_broker_epoch(id, request.broker_epoch)
@@ -107,7 +108,7 @@ impl DecisionBuilder<'_, '_> {
             if broker.has_online_dir(dir) {
                 // An empty change runs an election, because a replica that is online again may be able to
                 // lead a leaderless partition.
-                self.change(&topic, index, |_| {});
+                self.change_partition(&topic, index, |_| {});
             } else {
                 self.remove_from_isr(&topic, index, id, dir);
             }
@@ -133,7 +134,7 @@ impl DecisionBuilder<'_, '_> {
                     None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                     Some(old) if !old.is_replica(broker) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
                     Some(_) => {
-                        self.change(topic, index, |change| change.directory = Some((broker, dir)));
+                        self.change_partition(topic, index, |change| change.directory = Some((broker, dir)));
                         moved.push((Arc::clone(topic), index, dir));
                         ErrorCode::NONE
                     }
@@ -153,7 +154,7 @@ impl DecisionBuilder<'_, '_> {
     /// lead until an unclean shutdown of the broker. A lost log is usually empty when it comes back, even
     /// after a clean shutdown, so such a replica must not be eligible.
     fn remove_from_isr(&mut self, topic: &Topic, index: i32, broker: NodeId, dir: Uuid) {
-        self.change_without(topic, index, broker, |change| {
+        self.change_excluding_leader(topic, index, broker, |change| {
             change.isr.retain(|node| *node != broker);
             change.unclean = (dir == LOST).then_some(broker);
         });

@@ -55,7 +55,7 @@ impl DecisionBuilder<'_, '_> {
             let mut results = Vec::with_capacity(topic.partitions.len());
             for index in &topic.partitions {
                 let elected =
-                    election.clone().and_then(|election| self.elect(&topic.topic, *index, election));
+                    election.clone().and_then(|election| self.elect_by_name(&topic.topic, *index, election));
                 results.push(result(*index, elected));
             }
             response.replica_election_results.push(
@@ -87,7 +87,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Elects a leader for a partition that a request names.
-    fn elect(&mut self, topic: &str, index: i32, election: Election) -> Result<(), ApiError> {
+    fn elect_by_name(&mut self, topic: &str, index: i32, election: Election) -> Result<(), ApiError> {
         let unknown = |why: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
         let existing = self.image().topic(topic).cloned();
         let existing =
@@ -102,11 +102,11 @@ impl DecisionBuilder<'_, '_> {
     /// already.
     fn elect_one(&mut self, topic: &Arc<Topic>, index: i32, election: Election) -> Result<(), ApiError> {
         let partition = self.partition(topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        let done = match election {
+        let is_unneeded = match election {
             Election::Preferred => partition.leader == partition.preferred_replica(),
             _ => partition.has_leader(),
         };
-        if done {
+        if is_unneeded {
             let why = "Leader election not needed for topic partition.";
             return Err(ApiError::new(ErrorCode::ELECTION_NOT_NEEDED, why));
         }
@@ -116,7 +116,7 @@ impl DecisionBuilder<'_, '_> {
             change.election = election;
             change.most_complete = most_complete;
         };
-        if self.change(topic, index, intent).is_some() {
+        if self.change_partition(topic, index, intent).is_some() {
             return Ok(());
         }
         Err(if election == Election::Preferred {
@@ -154,7 +154,7 @@ impl DecisionBuilder<'_, '_> {
                 if self.records.len() - before >= MAX_ELECTIONS_PER_DECISION {
                     return true;
                 }
-                self.change(topic, index, |change| change.election = election);
+                self.change_partition(topic, index, |change| change.election = election);
             }
         }
         false
@@ -180,7 +180,7 @@ impl DecisionBuilder<'_, '_> {
     /// Schedules a periodic check: at once, or after its interval.
     fn set_timer(&mut self, timer: Timer, immediately: bool, interval_ms: i64) {
         let at = if immediately { self.ctx.now } else { self.ctx.now.plus(interval_ms) };
-        self.soft.timers.set(timer, at);
+        self.soft_state.timers.set(timer, at);
     }
 }
 

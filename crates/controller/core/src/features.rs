@@ -42,7 +42,7 @@ impl DecisionBuilder<'_, '_> {
         for update in &request.feature_updates {
             let level = update.max_version_level;
             let is_raft = *update.feature == *feature::KRAFT_VERSION;
-            let refused = if !checked.insert((update.feature.as_str(), level, update.upgrade_type)) {
+            let check_result = if !checked.insert((update.feature.as_str(), level, update.upgrade_type)) {
                 // Each check scans all nodes, so a repeated update is not checked again.
                 Ok(())
             } else if is_raft {
@@ -57,7 +57,7 @@ impl DecisionBuilder<'_, '_> {
             } else {
                 self.check_feature_update(&update.feature, level, update.upgrade_type, &proposed)
             };
-            if let Err(error) = refused {
+            if let Err(error) = check_result {
                 let why = error.message.as_deref().unwrap_or_default();
                 let why = format!(
                     "The update failed for all features since the following feature had an error: {why}"
@@ -71,8 +71,10 @@ impl DecisionBuilder<'_, '_> {
                 records.push(self.state.entry(record));
             }
         }
-        let elr = |name: &str, level: i16| *name == *feature::ELIGIBLE_LEADER_REPLICAS_VERSION && level > 0;
-        if request.feature_updates.iter().any(|update| elr(&update.feature, update.max_version_level)) {
+        let enables_elr =
+            |name: &str, level: i16| *name == *feature::ELIGIBLE_LEADER_REPLICAS_VERSION && level > 0;
+        if request.feature_updates.iter().any(|update| enables_elr(&update.feature, update.max_version_level))
+        {
             // The records for `min.insync.replicas` go before the one that enables eligible leader
             // replicas.
             let mut pinned = self.pin_min_isr();
@@ -86,13 +88,13 @@ impl DecisionBuilder<'_, '_> {
         if !request.validate_only {
             self.records.append(&mut records);
         }
-        let done = |update: &ottla_codec::messages::update_features_request::FeatureUpdateKey| {
+        let success_result = |update: &ottla_codec::messages::update_features_request::FeatureUpdateKey| {
             // On success, Kafka returns the message "NONE" rather than null.
             UpdatableFeatureResult::default()
                 .with_feature(update.feature.clone())
                 .with_error_message(Some(wire("NONE")))
         };
-        response.results = request.feature_updates.iter().map(done).collect();
+        response.results = request.feature_updates.iter().map(success_result).collect();
         response
     }
 
@@ -183,7 +185,7 @@ impl DecisionBuilder<'_, '_> {
         let broker =
             brokers.map(|it| unsupported_reason(&format!("Broker {}", it.id), &it.features, name, level));
         let broker = broker.flatten().next();
-        if broker.is_some() || self.state.level() < levels::CONTROLLER_REGISTRATION {
+        if broker.is_some() || self.state.metadata_version() < levels::CONTROLLER_REGISTRATION {
             return broker;
         }
         let controllers = self.image().controllers.values().filter(|it| it.id != own);
@@ -228,10 +230,11 @@ impl DecisionBuilder<'_, '_> {
             let fixed = self.state.settings.config.topic_defaults.min_insync_replicas;
             records.push(record("", Some(fixed.to_string())));
         }
-        let of_one =
+        let is_single_broker =
             |resource: &ConfigResource| resource.kind == ResourceType::BROKER && !resource.name.is_empty();
-        let set =
-            configs.iter().filter(|(resource, values)| of_one(resource) && values.contains_key(MIN_ISR));
+        let set = configs
+            .iter()
+            .filter(|(resource, values)| is_single_broker(resource) && values.contains_key(MIN_ISR));
         records.extend(set.map(|(resource, _)| record(&resource.name, None)));
         records
     }

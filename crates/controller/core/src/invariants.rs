@@ -8,12 +8,12 @@ use ottla_metadata::Partition;
 pub(crate) fn broken_by(old: &Partition, record: &PartitionChangeRecord) -> Option<&'static str> {
     let mut new = old.clone();
     new.apply(record);
-    let violation = broken(&new)?;
-    broken(old).is_none().then_some(violation)
+    let violation = violated_invariant(&new)?;
+    violated_invariant(old).is_none().then_some(violation)
 }
 
 /// Returns the first invariant that the partition violates.
-fn broken(partition: &Partition) -> Option<&'static str> {
+fn violated_invariant(partition: &Partition) -> Option<&'static str> {
     let Partition { replicas, isr, elr, adding_replicas, removing_replicas, .. } = partition;
     let mut named = [isr, elr, adding_replicas, removing_replicas].into_iter().flatten();
     if replicas.is_empty() || partition.directories.len() != replicas.len() {

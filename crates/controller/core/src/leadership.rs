@@ -158,7 +158,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         };
         let untouched = record.clone();
         let successor = self.complete_reassignment();
-        let mut elr = self.eligible();
+        let mut elr = self.next_elr();
         let is_unclean = self.elect(successor, &mut elr, &mut record);
         // `min.insync.replicas` may have been lowered to one while there was no leader. The new leader then
         // commits alone, so the other replicas cannot stay eligible.
@@ -178,7 +178,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             record.isr = Some(self.isr.clone());
         }
         self.bump_epoch_on_shrink(&mut record);
-        self.assign(&mut record);
+        self.record_assignment(&mut record);
         self.update_last_known_elr(is_unclean && self.election == Election::Unclean, &mut record);
         if self.recovery != old.leader_recovery_state {
             record.leader_recovery_state = self.recovery.value();
@@ -197,8 +197,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         let stays = |node: &&NodeId| !self.removing.contains(node);
         let isr: Vec<NodeId> = self.isr.iter().filter(stays).copied().collect();
         let replicas: Vec<NodeId> = self.replicas.iter().filter(stays).copied().collect();
-        let lags = !self.is_cancelled && replicas.iter().any(|node| !isr.contains(node));
-        if isr.is_empty() || replicas.is_empty() || lags {
+        let has_lagging_replica = !self.is_cancelled && replicas.iter().any(|node| !isr.contains(node));
+        if isr.is_empty() || replicas.is_empty() || has_lagging_replica {
             return None;
         }
         // The replica that would lead after the completion. Only the remaining ISR counts, not the ELR.
@@ -221,9 +221,9 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// compacted log, it may have to replicate the log again from a healthy leader, and the added replicas
     /// may have the only healthy copies.
     fn awaits_repair(&self, remaining: &[NodeId]) -> bool {
-        let repairs =
+        let is_repairing =
             |node: &NodeId| self.old.directory_of(*node) == Some(INELIGIBLE) && (self.is_active)(*node);
-        self.old.is_reassignment_canceled() && remaining.iter().any(repairs)
+        self.old.is_reassignment_canceled() && remaining.iter().any(is_repairing)
     }
 
     /// Returns the eligible leader replicas for the requested ISR; none if that ISR has at least `min_isr`
@@ -232,9 +232,9 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// The ELR feature can be disabled while the ISR is empty. The eligible replicas are then kept until one
     /// of them leads, because they are the only replicas with all committed records. They cannot fall behind
     /// in the meantime, because nothing is committed without a leader.
-    fn eligible(&self) -> Vec<NodeId> {
-        let left_over = self.old.isr.is_empty() && self.isr.is_empty();
-        if (!self.config.elr_enabled && !left_over) || self.isr.len() >= self.config.min_isr {
+    fn next_elr(&self) -> Vec<NodeId> {
+        let isr_stays_empty = self.old.isr.is_empty() && self.isr.is_empty();
+        if (!self.config.elr_enabled && !isr_stays_empty) || self.isr.len() >= self.config.min_isr {
             return Vec::new();
         }
         let mut candidates: Vec<NodeId> = self.old.elr.iter().chain(&self.old.isr).copied().collect();
@@ -278,7 +278,7 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// Returns a leader that has all committed records.
     fn clean_leader(&self, isr: &[NodeId], elr: &[NodeId]) -> Option<NodeId> {
-        let valid = |node: &NodeId| {
+        let is_electable = |node: &NodeId| {
             (isr.contains(node) || (isr.is_empty() && elr.contains(node))) && (self.may_lead)(*node)
         };
         let preferred =
@@ -286,10 +286,16 @@ impl<'a> PartitionChangeBuilder<'a> {
         // The order of choice is the preferred replica if it was requested and all active replicas can reach
         // it, then the current leader, and then the replica that the fewest others fail to reach.
         let preferred = preferred.filter(|node| (self.unreachable_count)(*node) == 0);
-        let first =
-            preferred.into_iter().chain([self.old.leader]).find(|node| *node != NO_LEADER && valid(node));
+        let first = preferred
+            .into_iter()
+            .chain([self.old.leader])
+            .find(|node| *node != NO_LEADER && is_electable(node));
         first.or_else(|| {
-            self.replicas.iter().copied().filter(valid).min_by_key(|node| (self.unreachable_count)(*node))
+            self.replicas
+                .iter()
+                .copied()
+                .filter(is_electable)
+                .min_by_key(|node| (self.unreachable_count)(*node))
         })
     }
 
@@ -299,7 +305,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         if self.most_complete.is_some() {
             return self.most_complete;
         }
-        let fit = |node: &NodeId| (self.may_lead)(*node) && !(self.may_be_dead)(*node);
+        let is_electable = |node: &NodeId| (self.may_lead)(*node) && !(self.may_be_dead)(*node);
         let is_unclean_election = self.election == Election::Unclean;
         if self.config.elr_enabled
             && (is_unclean_election || !self.waits_for_reports)
@@ -307,11 +313,11 @@ impl<'a> PartitionChangeBuilder<'a> {
             && elr.is_empty()
             && let Some(last) = self.old.last_known_leader()
             && self.replicas.contains(&last)
-            && fit(&last)
+            && is_electable(&last)
         {
             return Some(last);
         }
-        is_unclean_election.then(|| self.replicas.iter().copied().find(fit)).flatten()
+        is_unclean_election.then(|| self.replicas.iter().copied().find(is_electable)).flatten()
     }
 
     /// Bumps the leader epoch when the ISR shrinks, which brokers expect before `metadata.version` 3.6-IV0.
@@ -353,7 +359,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
 
     /// Records changed replicas, their log directories, and the progress of a reassignment.
-    fn assign(&self, record: &mut PartitionChangeRecord) {
+    fn record_assignment(&self, record: &mut PartitionChangeRecord) {
         let old = self.old;
         if self.config.level >= levels::DIRECTORIES
             && (self.directory.is_some() || self.replicas != old.replicas)

@@ -170,15 +170,15 @@ impl StateMachine for Controller {
 
     fn decide(
         state: &State,
-        soft: &mut SoftState,
+        soft_state: &mut SoftState,
         ctx: &mut Ctx<'_>,
         from: RequestToken,
         command: Command,
     ) -> Decision<MetadataEntry, CommandResponse> {
-        let cause = audit::AuditCause::of(&state.image, &command);
+        let cause = audit::AuditCause::from_command(&state.image, &command);
         let mut builder = DecisionBuilder {
             state,
-            soft,
+            soft_state,
             ctx,
             records: Vec::new(),
             changed: ChangedPartitions::new(),
@@ -187,7 +187,7 @@ impl StateMachine for Controller {
         };
         let response = builder.execute(command);
         let responses = response.map(|response| (from, response)).into_iter().collect();
-        builder.soft.audit = audit::describe(state, &cause, &builder.records);
+        builder.soft_state.audit = audit::describe(state, &cause, &builder.records);
         Decision { records: builder.records, responses }
     }
 
@@ -220,7 +220,7 @@ impl StateMachine for Controller {
 /// One decision in progress: its inputs, and the records decided so far.
 struct DecisionBuilder<'a, 'c> {
     state: &'a State,
-    soft: &'a mut SoftState,
+    soft_state: &'a mut SoftState,
     ctx: &'a mut Ctx<'c>,
     records: Vec<MetadataEntry>,
     /// Partitions that this decision has changed already. Later parts of the same request must see these

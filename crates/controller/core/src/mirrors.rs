@@ -137,7 +137,7 @@ impl DecisionBuilder<'_, '_> {
         self.set_mirror_values(name, &Values::new(), values)?;
         let (acl_tag, _) = self.new_id().as_u64_pair();
         let mirror = Mirror { cluster_id: cluster_id.to_owned(), acl_tag, ..Mirror::default() };
-        self.write_cluster([MIRRORS.at(name).write(self.defaults(), Some(&mirror))?])?;
+        self.write_cluster_state([MIRRORS.at(name).write(self.broker_defaults(), Some(&mirror))?])?;
         self.separate_producer_ids()
     }
 
@@ -159,13 +159,13 @@ impl DecisionBuilder<'_, '_> {
     /// The previous next id is stored, because the ids below it can still collide, and a cutover resets their
     /// producer state.
     fn separate_producer_ids(&mut self) -> MirrorResult {
-        if OLD_PRODUCER_IDS.is_set(self.defaults()) {
+        if OLD_PRODUCER_IDS.is_set(self.broker_defaults()) {
             return Ok(());
         }
         let old = self.image().next_producer_id;
         let next_producer_id =
             old.saturating_add(MIN_ID_JUMP + (self.ctx.random_u128() % ID_JUMP_SPREAD) as i64);
-        self.write_cluster([OLD_PRODUCER_IDS.write(self.defaults(), Some(&old))?])?;
+        self.write_cluster_state([OLD_PRODUCER_IDS.write(self.broker_defaults(), Some(&old))?])?;
         self.add(ProducerIdsRecord {
             broker_id: -1,
             broker_epoch: -1,
@@ -178,15 +178,17 @@ impl DecisionBuilder<'_, '_> {
     /// Replaces the settings of a mirror, each of which is stored under its own key.
     fn set_mirror_values(&mut self, name: &str, before: &Values, after: &Values) -> MirrorResult {
         for key in before.keys().filter(|key| !after.contains_key(*key)).chain(after.keys()) {
-            self.write_cluster([stored::setting(name, key).write(self.defaults(), after.get(key))?])?;
+            self.write_cluster_state([
+                stored::setting(name, key).write(self.broker_defaults(), after.get(key))?
+            ])?;
         }
         Ok(())
     }
 
     fn set_stopped(&mut self, name: &str, is_stopped: bool) -> MirrorResult {
         let key = MIRRORS.at(name);
-        let mirror = key.get(self.defaults())?.map(|mirror| Mirror { is_stopped, ..mirror });
-        self.write_cluster([key.write(self.defaults(), mirror.as_ref())?])
+        let mirror = key.get(self.broker_defaults())?.map(|mirror| Mirror { is_stopped, ..mirror });
+        self.write_cluster_state([key.write(self.broker_defaults(), mirror.as_ref())?])
     }
 
     /// Deletes a mirror with its settings and its topics' state. Refused while one of its topics is
@@ -204,7 +206,7 @@ impl DecisionBuilder<'_, '_> {
             self.write_state(topic, stored::release(configs)?)?;
         }
         self.set_mirror_values(name, values, &Values::new())?;
-        self.write_cluster([MIRRORS.at(name).write(self.defaults(), None)?])
+        self.write_cluster_state([MIRRORS.at(name).write(self.broker_defaults(), None)?])
     }
 
     /// Creates ACLs from the source cluster. The first half of each id is the mirror's `tag`, which tells
@@ -242,11 +244,11 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    fn defaults(&self) -> &ConfigValues {
+    fn broker_defaults(&self) -> &ConfigValues {
         self.image().configs.broker_default()
     }
 
-    fn write_cluster(&mut self, writes: impl IntoIterator<Item = StateWrite>) -> MirrorResult {
+    fn write_cluster_state(&mut self, writes: impl IntoIterator<Item = StateWrite>) -> MirrorResult {
         self.write_state(&ConfigResource::broker_default(), writes)
     }
 

@@ -9,7 +9,7 @@ impl DecisionBuilder<'_, '_> {
     /// Schedules the next `NoOpRecord`, if `metadata.max.idle.interval.ms` is set.
     pub(crate) fn schedule_no_op(&mut self) {
         if let Some(interval_ms) = self.state.settings.config.controller.max_idle_interval_ms {
-            self.soft.timers.set(Timer::NoOp, self.ctx.now.plus(interval_ms));
+            self.soft_state.timers.set(Timer::NoOp, self.ctx.now.plus(interval_ms));
         }
     }
 

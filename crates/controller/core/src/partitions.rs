@@ -4,8 +4,9 @@
 //! partition. This module supplies it with the topic's settings and with what the controller knows about each
 //! broker, and adds the resulting record to the decision. There are two entry points:
 //!
-//! - `change` and its variants modify one partition, such as one that a request names. The metadata image
-//!   does not show a decision's own records, so they remember the new state for later parts of the request.
+//! - `change_partition` and its variants modify one partition, such as one that a request names. The metadata
+//!   image does not show a decision's own records, so they remember the new state for later parts of the
+//!   request.
 //! - `change_partitions` modifies all partitions that an event affects, such as the fencing of a broker. It
 //!   reads them from the image, and neither sees nor remembers changes of the same decision.
 //!
@@ -56,7 +57,7 @@ impl<'a> AffectedPartitions<'a> {
 
 impl State {
     /// Returns the finalized `metadata.version`.
-    pub(crate) fn level(&self) -> i16 {
+    pub(crate) fn metadata_version(&self) -> i16 {
         self.image.feature_level(ottla_metadata::feature::METADATA_VERSION)
     }
 
@@ -77,7 +78,7 @@ impl State {
             min_isr: usize::try_from(layers.int(MIN_ISR)).unwrap_or(1),
             unclean_election: layers.flag(UNCLEAN_ELECTION),
             elr_enabled: self.elr_enabled(),
-            level: self.level(),
+            level: self.metadata_version(),
         }
     }
 
@@ -141,29 +142,29 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Changes one partition and returns its new state; `None` if nothing changed.
-    pub(crate) fn change(
+    pub(crate) fn change_partition(
         &mut self,
         topic: &Topic,
         index: i32,
         intent: impl FnOnce(&mut PartitionChangeBuilder<'_>),
     ) -> Option<Arc<Partition>> {
-        self.change_where(topic, index, |_| true, intent)
+        self.change_with_leader_filter(topic, index, |_| true, intent)
     }
 
-    /// Like [`Self::change`], but `without` may not lead even if that broker is active.
-    pub(crate) fn change_without(
+    /// Like [`Self::change_partition`], but `without` may not lead even if that broker is active.
+    pub(crate) fn change_excluding_leader(
         &mut self,
         topic: &Topic,
         index: i32,
         without: NodeId,
         intent: impl FnOnce(&mut PartitionChangeBuilder<'_>),
     ) -> Option<Arc<Partition>> {
-        self.change_where(topic, index, |node| node != without, intent)
+        self.change_with_leader_filter(topic, index, |node| node != without, intent)
     }
 
     /// Changes one partition, and remembers its new state for the rest of the decision. Only brokers for
     /// which `is_allowed_leader` returns true can lead.
-    pub(crate) fn change_where(
+    pub(crate) fn change_with_leader_filter(
         &mut self,
         topic: &Topic,
         index: i32,
@@ -173,7 +174,7 @@ impl DecisionBuilder<'_, '_> {
         let state = self.state;
         let old = self.partition(topic, index)?;
         let config = self.election_config(topic);
-        let reports = &self.soft.recovery;
+        let reports = &self.soft_state.recovery;
         let id = TopicPartitionId { topic: topic.id, partition: index };
         let may_lead = |node| {
             is_allowed_leader(node)
@@ -181,7 +182,8 @@ impl DecisionBuilder<'_, '_> {
                 && log_may_lead(&state.image, reports, id, &old, node)
         };
         let new_dir = |node| state.new_dir(node);
-        let unreachable_count = |node| self.soft.reachability.unreachable_count(state, &old.replicas, node);
+        let unreachable_count =
+            |node| self.soft_state.reachability.unreachable_count(state, &old.replicas, node);
         let reports_syncs = |node| state.runs_ottla(node);
         let is_active = |node| state.is_active(node);
         let may_be_dead = |node| reports.may_be_dead(node);
@@ -206,28 +208,29 @@ impl DecisionBuilder<'_, '_> {
     /// be left.
     pub(crate) fn change_partitions(&mut self, affected: &AffectedPartitions<'_>) -> bool {
         let state = self.state;
-        let up = |node: NodeId| {
+        let is_available = |node: NodeId| {
             Some(node) != affected.removed_broker
                 && (Some(node) == affected.unfenced_broker || state.is_active(node))
         };
         let new_dir = |node| state.new_dir(node);
-        let mut made = 0;
+        let mut changed_count = 0;
         for topic in topics_with(&state.image, affected.filter) {
             let config = self.election_config(topic);
             for (index, partition) in topic.iter().filter(|(_, partition)| (affected.filter)(partition)) {
-                if made == affected.limit {
+                if changed_count == affected.limit {
                     return true;
                 }
-                let reports = &self.soft.recovery;
+                let reports = &self.soft_state.recovery;
                 let id = TopicPartitionId { topic: topic.id, partition: index };
-                let may_lead = |node| up(node) && log_may_lead(&state.image, reports, id, partition, node);
+                let may_lead =
+                    |node| is_available(node) && log_may_lead(&state.image, reports, id, partition, node);
                 let unreachable_count =
-                    |node| self.soft.reachability.unreachable_count(state, &partition.replicas, node);
+                    |node| self.soft_state.reachability.unreachable_count(state, &partition.replicas, node);
                 let reports_syncs = |node| state.runs_ottla(node);
                 let may_be_dead = |node| reports.may_be_dead(node);
                 let mut change = PartitionChangeBuilder::new(partition, config, &may_lead, &new_dir);
                 change.may_be_dead = &may_be_dead;
-                change.is_active = &up;
+                change.is_active = &is_available;
                 change.unreachable_count = &unreachable_count;
                 change.reports_syncs = &reports_syncs;
                 change.waits_for_reports = reports.waits_for_reports(partition);
@@ -235,7 +238,7 @@ impl DecisionBuilder<'_, '_> {
                 change.unclean = if (affected.unclean)(partition) { affected.removed_broker } else { None };
                 if let Some(record) = change.record(topic.id, index) {
                     debug_assert_eq!(broken_by(partition, &record), None, "{partition:?} gets {record:?}");
-                    made += 1;
+                    changed_count += 1;
                     self.records.push(state.entry(record));
                 }
             }

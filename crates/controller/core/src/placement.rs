@@ -63,14 +63,14 @@ pub fn place(
 }
 
 /// Returns a random number below `bound`. The small bias of the modulo does not matter here.
-fn below(bound: usize, rng: &mut dyn FnMut() -> u64) -> usize {
+fn random_below(bound: usize, rng: &mut dyn FnMut() -> u64) -> usize {
     usize::try_from(rng() % bound.max(1) as u64).expect("smaller than a usize")
 }
 
 /// Shuffles items evenly (Fisher-Yates).
 fn shuffle<T>(items: &mut [T], rng: &mut dyn FnMut() -> u64) {
     for last in (1..items.len()).rev() {
-        items.swap(last, below(last + 1, rng));
+        items.swap(last, random_below(last + 1, rng));
     }
 }
 
@@ -80,7 +80,7 @@ fn shuffle<T>(items: &mut [T], rng: &mut dyn FnMut() -> u64) {
 struct Ring {
     ids: Vec<NodeId>,
     start: usize,
-    given: usize,
+    yielded: usize,
     partition: usize,
 }
 
@@ -92,14 +92,14 @@ impl Ring {
         }
         if self.partition != partition {
             self.partition = partition;
-            self.given = 0;
+            self.yielded = 0;
             self.start = (self.start + 1) % self.ids.len();
         }
-        if self.given >= self.ids.len() {
+        if self.yielded >= self.ids.len() {
             return None;
         }
-        self.given += 1;
-        Some(self.ids[(self.given - 1 + self.start) % self.ids.len()])
+        self.yielded += 1;
+        Some(self.ids[(self.yielded - 1 + self.start) % self.ids.len()])
     }
 }
 
@@ -130,9 +130,9 @@ impl Stripes {
         let mut racks: Vec<Rack> = by_rack.into_values().collect();
         for ring in racks.iter_mut().flat_map(|rack| [&mut rack.fenced, &mut rack.active]) {
             ring.ids.sort_unstable();
-            ring.start = below(ring.ids.len(), rng);
+            ring.start = random_below(ring.ids.len(), rng);
         }
-        let start = below(racks.len(), rng);
+        let start = random_below(racks.len(), rng);
         Self { racks, active, start, partition: 0 }
     }
 
@@ -143,17 +143,17 @@ impl Stripes {
         }
         let count = self.racks.len();
         let mut chosen = Vec::with_capacity(factor);
-        let mut lead = self.start;
+        let mut leader_rack = self.start;
         // This loop ends, because the caller has checked that some rack has an active broker.
         while chosen.is_empty() {
-            chosen.extend(self.racks[lead].active.next(self.partition));
+            chosen.extend(self.racks[leader_rack].active.next(self.partition));
             if chosen.is_empty() {
-                lead = (lead + 1) % count;
+                leader_rack = (leader_rack + 1) % count;
             }
         }
         let mut at = self.start;
         // The leader's rack has had its turn for this partition.
-        let mut skip = Some(lead);
+        let mut skip = Some(leader_rack);
         while chosen.len() < factor {
             if skip == Some(at) {
                 skip = None;

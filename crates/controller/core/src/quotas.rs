@@ -68,11 +68,11 @@ impl DecisionBuilder<'_, '_> {
     ///
     /// # Errors
     /// THROTTLING_QUOTA_EXCEEDED if the client has used up its quota.
-    pub(crate) fn charge(&mut self, partitions: usize) -> Result<(), ApiError> {
+    pub(crate) fn charge_mutation_quota(&mut self, partitions: usize) -> Result<(), ApiError> {
         let Some(payer) = &mut self.charged_client else { return Ok(()) };
         let quotas = &self.state.image.security.quotas;
         let now = self.ctx.now;
-        let charged = self.soft.mutations.charge(quotas, &payer.client, payer.window, now, partitions);
+        let charged = self.soft_state.mutations.charge(quotas, &payer.client, payer.window, now, partitions);
         let (Ok(throttle_ms) | Err(throttle_ms)) = charged;
         payer.throttle_ms = payer.throttle_ms.max(throttle_ms);
         charged.map(drop).map_err(|_| ErrorCode::THROTTLING_QUOTA_EXCEEDED.into())
@@ -127,7 +127,7 @@ impl DecisionBuilder<'_, '_> {
         let key = entity.iter().map(|(kind, name)| ((*kind).to_owned(), name.map(str::to_owned)));
         let key: QuotaEntity = key.collect();
         let stored = self.image().security.quotas.range((key.clone(), String::new())..);
-        let stored = stored.take_while(|((of, _), _)| *of == key);
+        let stored = stored.take_while(|((stored_entity, _), _)| *stored_entity == key);
         let stored: BTreeMap<&str, f64> =
             stored.map(|((_, name), quota)| (name.as_str(), quota.value)).collect();
         let parts = entity.iter().map(|(kind, name)| {

@@ -78,9 +78,11 @@ impl Reachability {
         }
         if self.unreachable_leaders.as_ref().is_none_or(|(at, _)| *at != offset) {
             let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
-            let unreachable =
-                partitions.filter(|it| it.isr.iter().any(|from| self.cannot_reach(*from, it.leader)));
-            self.unreachable_leaders = Some((offset, unreachable.map(|it| it.leader).collect()));
+            let unreachable = partitions.filter(|partition| {
+                partition.isr.iter().any(|from| self.cannot_reach(*from, partition.leader))
+            });
+            self.unreachable_leaders =
+                Some((offset, unreachable.map(|partition| partition.leader).collect()));
         }
         self.unreachable_leaders.as_ref().is_some_and(|(_, leaders)| leaders.contains(&leader))
     }
@@ -102,15 +104,15 @@ impl Reachability {
     /// Chooses the remedy for one partition. `live` are its replicas that could follow a leader.
     fn remedy(&self, leader: NodeId, isr: &[NodeId], live: &[NodeId], min_isr: usize) -> Option<Remedy> {
         // The number of live replicas that can reach a broker.
-        let support = |to: NodeId| live.iter().filter(|from| !self.cannot_reach(**from, to)).count();
-        let kept: Vec<NodeId> =
+        let reachable_by = |to: NodeId| live.iter().filter(|from| !self.cannot_reach(**from, to)).count();
+        let remaining_isr: Vec<NodeId> =
             isr.iter().copied().filter(|from| !self.cannot_reach(*from, leader)).collect();
-        if kept.len() == isr.len() {
+        if remaining_isr.len() == isr.len() {
             return None;
         }
         // The successor must be reachable by more replicas than the leader, so that the same reports never
         // move the leadership back.
-        let gains = |to: NodeId| support(to) >= min_isr.max(support(leader) + 1);
+        let is_better_connected = |to: NodeId| reachable_by(to) >= min_isr.max(reachable_by(leader) + 1);
         // The leader does not probe possible successors. Only the followers that cannot reach the leader do,
         // so only they can confirm that a successor is reachable.
         let is_confirmed = |to: NodeId| {
@@ -118,16 +120,16 @@ impl Reachability {
                 live.iter().filter(|from| **from != to && self.cannot_reach(**from, leader)).peekable();
             isolated.peek().is_none() || isolated.any(|from| !self.cannot_reach(*from, to))
         };
-        let is_better = |to: &NodeId| isr.contains(to) && gains(*to) && is_confirmed(*to);
+        let is_better = |to: &NodeId| isr.contains(to) && is_better_connected(*to) && is_confirmed(*to);
         // On a tie, avoid a successor that cannot reach the old leader: a link is often broken in both
         // directions, although only the follower has noticed.
-        let rank = |to: &NodeId| (live.len() - support(*to), self.cannot_reach(*to, leader));
+        let rank = |to: &NodeId| (live.len() - reachable_by(*to), self.cannot_reach(*to, leader));
         // Hand over only if the ISR would become too small, or if most replicas cannot reach the leader.
         match live.iter().copied().filter(is_better).min_by_key(rank) {
-            Some(to) if kept.len() < min_isr || 2 * support(leader) < live.len() => {
+            Some(to) if remaining_isr.len() < min_isr || 2 * reachable_by(leader) < live.len() => {
                 Some(Remedy::HandOver(to))
             }
-            _ => (kept.len() >= min_isr).then_some(Remedy::Shrink(kept)),
+            _ => (remaining_isr.len() >= min_isr).then_some(Remedy::Shrink(remaining_isr)),
         }
     }
 }
@@ -149,13 +151,17 @@ impl DecisionBuilder<'_, '_> {
             .unknown_tagged_fields
             .get(&CONNECTIVITY_TAG)
             .and_then(|it| ReachabilityReport::decode(it));
-        let Some(report) = report else { return self.soft.reachability.forget(id) };
-        self.soft.reachability.store_report(id, report.unreachable.clone());
+        let Some(report) = report else { return self.soft_state.reachability.forget(id) };
+        self.soft_state.reachability.store_report(id, report.unreachable.clone());
         // Wait for the next heartbeat if this decision already has records, because the image does not show
         // them yet.
         let is_unreachable = is_steady
             && self.records.is_empty()
-            && self.soft.reachability.is_unreachable_leader(id, &self.state.image, self.state.next_offset());
+            && self.soft_state.reachability.is_unreachable_leader(
+                id,
+                &self.state.image,
+                self.state.next_offset(),
+            );
         if is_unreachable {
             self.repair_partitions_of(id, &report);
         }
@@ -163,7 +169,7 @@ impl DecisionBuilder<'_, '_> {
             timeout_ms: self.state.settings.broker_session_timeout_ms.try_into().unwrap_or(i32::MAX),
             metadata_offset: self.next_record_offset() - 1,
             is_unreachable,
-            hand_over_offset: self.soft.reachability.deposed.get(&id).map_or(-1, |(_, offset)| *offset),
+            hand_over_offset: self.soft_state.reachability.deposed.get(&id).map_or(-1, |(_, offset)| *offset),
         };
         response.unknown_tagged_fields.insert(CONNECTIVITY_TAG, grant.encode());
     }
@@ -180,20 +186,20 @@ impl DecisionBuilder<'_, '_> {
         partition: &Partition,
         requested_isr: Vec<NodeId>,
     ) -> Result<Vec<NodeId>, ErrorCode> {
-        let reach = &self.soft.reachability;
+        let reach = &self.soft_state.reachability;
         let is_deposed = |node: &NodeId| {
             reach.cannot_reach(partition.leader, *node) && reach.is_deposed(*node, self.ctx.now)
         };
         let Some(deposed) = requested_isr.iter().copied().find(is_deposed) else { return Ok(requested_isr) };
         // The leader must not be left with the only copy.
-        let enough = self.election_config(topic).min_isr.min(partition.replicas.len()).max(2);
+        let required_in_sync = self.election_config(topic).min_isr.min(partition.replicas.len()).max(2);
         // A deposed broker that is already in the ISR is dropped from it, and one that wants to join is
         // refused.
         match partition.is_in_sync(deposed) {
-            true if requested_isr.len() > enough => {
+            true if requested_isr.len() > required_in_sync => {
                 Ok(requested_isr.into_iter().filter(|node| *node != deposed).collect())
             }
-            false if partition.isr.len() >= enough => Err(ErrorCode::INELIGIBLE_REPLICA),
+            false if partition.isr.len() >= required_in_sync => Err(ErrorCode::INELIGIBLE_REPLICA),
             _ => Ok(requested_isr),
         }
     }
@@ -217,11 +223,11 @@ impl DecisionBuilder<'_, '_> {
                     |node: &NodeId| state.is_active(*node) && dir_online(&state.image, partition, *node);
                 let live: Vec<NodeId> = partition.replicas.iter().copied().filter(is_live).collect();
                 let min_isr = min_isr.min(partition.replicas.len());
-                match self.soft.reachability.remedy(leader, &partition.isr, &live, min_isr) {
+                match self.soft_state.reachability.remedy(leader, &partition.isr, &live, min_isr) {
                     // Only `to` may lead. The old leader also leaves the ISR, because it may be unable to
                     // reach the new one.
                     Some(Remedy::HandOver(to)) if may_hand_over => {
-                        self.change_where(
+                        self.change_with_leader_filter(
                             topic,
                             index,
                             |node| node == to,
@@ -229,10 +235,10 @@ impl DecisionBuilder<'_, '_> {
                         );
                         let until = self.ctx.now.plus(state.settings.broker_session_timeout_ms);
                         let offset = self.next_record_offset() - 1;
-                        self.soft.reachability.deposed.insert(leader, (until, offset));
+                        self.soft_state.reachability.deposed.insert(leader, (until, offset));
                     }
-                    Some(Remedy::Shrink(kept)) if !report.keeps_followers => {
-                        self.change(topic, index, |change| change.isr = kept);
+                    Some(Remedy::Shrink(remaining_isr)) if !report.keeps_followers => {
+                        self.change_partition(topic, index, |change| change.isr = remaining_isr);
                     }
                     _ => {}
                 }

@@ -117,7 +117,7 @@ impl DecisionBuilder<'_, '_> {
                 if request.unknown_tagged_fields.contains_key(&SAFE_CANCEL_TAG) {
                     check_safe_cancel(&partition, self.election_config(&topic).min_isr)?;
                 }
-                self.cancel(&topic, index, &partition)
+                self.cancel_reassignment(&topic, index, &partition)
             }
             Some(target) => {
                 let target: Vec<NodeId> = target.iter().map(|id| id.0).collect();
@@ -137,9 +137,9 @@ impl DecisionBuilder<'_, '_> {
         may_change_factor: bool,
     ) -> Result<(), ApiError> {
         self.check_manual_assignment(target, None)?;
-        let mut lasting = partition.replicas.clone();
-        lasting.extend(without(&partition.adding_replicas, &partition.replicas));
-        let factor = without(&lasting, &partition.removing_replicas).len();
+        let mut all_replicas = partition.replicas.clone();
+        all_replicas.extend(without(&partition.adding_replicas, &partition.replicas));
+        let factor = without(&all_replicas, &partition.removing_replicas).len();
         if !may_change_factor && target.len() != factor {
             let why = format!("The replication factor is changed from {factor} to {}", target.len());
             return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));
@@ -152,7 +152,7 @@ impl DecisionBuilder<'_, '_> {
         // place. The exception is a previous reassignment that is cancelled or only waits for the leader's
         // fsync: in Kafka, it would already be over and its lists would be empty.
         let is_over = partition.reassignment_awaits_fsync() || partition.is_reassignment_canceled();
-        self.change(topic, index, |change| {
+        self.change_partition(topic, index, |change| {
             change.election = Election::Online;
             change.is_cancelled = false;
             change.replicas = target.iter().chain(&removing).copied().collect();
@@ -167,7 +167,12 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Cancels a reassignment: restores the replicas from before it.
-    fn cancel(&mut self, topic: &Arc<Topic>, index: i32, partition: &Partition) -> Result<(), ApiError> {
+    fn cancel_reassignment(
+        &mut self,
+        topic: &Arc<Topic>,
+        index: i32,
+        partition: &Partition,
+    ) -> Result<(), ApiError> {
         if !is_moving(partition) {
             return Err(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS.into());
         }
@@ -185,7 +190,7 @@ impl DecisionBuilder<'_, '_> {
                 topic.name
             ));
         }
-        self.change(topic, index, |change| {
+        self.change_partition(topic, index, |change| {
             if is_unclean {
                 change.isr = vec![*first];
                 change.replicas.clone_from(&replicas);
@@ -216,9 +221,9 @@ pub fn list_reassignments(
             }
         }
         Some(requested) => {
-            for one in requested {
-                if let Some(topic) = image.topic(&one.name) {
-                    response.topics.extend(ongoing(topic, one.partition_indexes.iter().copied()));
+            for requested_topic in requested {
+                if let Some(topic) = image.topic(&requested_topic.name) {
+                    response.topics.extend(ongoing(topic, requested_topic.partition_indexes.iter().copied()));
                 }
             }
         }

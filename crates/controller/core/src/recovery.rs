@@ -118,15 +118,15 @@ impl DecisionBuilder<'_, '_> {
         let reports: Reports = field.map(|bytes| decode_reports(bytes).into_iter().flatten().collect());
         let has_reports = reports.as_ref().is_some_and(|reports| !reports.is_empty());
         if request.want_shut_down {
-            self.soft.recovery.suspect(broker.id);
+            self.soft_state.recovery.suspect(broker.id);
         } else {
-            self.soft.recovery.suspects.remove(&broker.id);
+            self.soft_state.recovery.suspects.remove(&broker.id);
         }
-        let is_first = self.soft.recovery.reports.insert(broker.id, reports).is_none();
+        let is_first = self.soft_state.recovery.reports.insert(broker.id, reports).is_none();
         // A new controller learns only from the first heartbeat that a broker cannot report. Partitions that
         // this broker led last then need not wait any longer.
         if has_reports || (is_first && !broker.fenced && field.is_none()) {
-            self.soft.timers.set(Timer::Recover, self.ctx.now);
+            self.soft_state.timers.set(Timer::Recover, self.ctx.now);
         }
     }
 
@@ -139,22 +139,22 @@ impl DecisionBuilder<'_, '_> {
         // files contradict its checkpoint. The replica is then marked ineligible.
         let leaderless =
             |it: &Partition| !it.has_leader() && (it.replicas.len() > 1 || it.directories == [INELIGIBLE]);
-        let before = std::mem::take(&mut self.soft.recovery.waiting);
+        let previous_waits = std::mem::take(&mut self.soft_state.recovery.waiting);
         for topic in topics_with(&state.image, &leaderless) {
             let config = self.election_config(topic);
             for (index, partition) in topic.iter().filter(|(_, partition)| leaderless(partition)) {
                 let id = TopicPartitionId { topic: topic.id, partition: index };
                 // The wait for absent replicas starts again if the leader epoch has changed.
-                let since = before.get(&id).filter(|(epoch, _)| *epoch == partition.leader_epoch);
+                let since = previous_waits.get(&id).filter(|(epoch, _)| *epoch == partition.leader_epoch);
                 let since = since.map_or(now, |(_, since)| *since);
                 let candidates = self.candidates(id, partition, config);
                 let has_reports = candidates.has_reports();
                 // The timeout does not apply to a broker that may be dead: the election waits until it sends
                 // a heartbeat or is fenced.
-                let is_in_doubt =
-                    |node: &NodeId| state.is_active(*node) && self.soft.recovery.may_be_dead(*node);
+                let is_suspected_dead =
+                    |node: &NodeId| state.is_active(*node) && self.soft_state.recovery.may_be_dead(*node);
                 let has_timed_out =
-                    now.since(since) >= timeout_ms && !partition.replicas.iter().any(is_in_doubt);
+                    now.since(since) >= timeout_ms && !partition.replicas.iter().any(is_suspected_dead);
                 let leader = match config.unclean_election {
                     true => candidates.unclean_winner(),
                     false => candidates.automatic_winner(has_timed_out),
@@ -162,12 +162,12 @@ impl DecisionBuilder<'_, '_> {
                 // Once this decision is full, the timer fires at once to elect the remaining leaders in
                 // another.
                 if self.records.len() >= MAX_ELECTIONS_PER_DECISION {
-                    self.soft.timers.set(Timer::Recover, now);
+                    self.soft_state.timers.set(Timer::Recover, now);
                 } else {
-                    self.change(topic, index, |change| change.most_complete = leader);
+                    self.change_partition(topic, index, |change| change.most_complete = leader);
                 }
                 if has_reports {
-                    self.soft.recovery.waiting.insert(id, (partition.leader_epoch, since));
+                    self.soft_state.recovery.waiting.insert(id, (partition.leader_epoch, since));
                 }
             }
         }
@@ -188,7 +188,7 @@ impl DecisionBuilder<'_, '_> {
         partition: &Partition,
         config: ElectionConfig,
     ) -> Candidates<'_> {
-        let recovery = &self.soft.recovery;
+        let recovery = &self.soft_state.recovery;
         let status_of = |node| match recovery.report(node, id, partition) {
             _ if !self.state.is_active(node) || recovery.may_be_dead(node) => ReplicaStatus::Absent,
             // A replica that has lost records stays marked ineligible until it has replicated the log again

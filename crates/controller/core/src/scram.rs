@@ -54,33 +54,33 @@ impl DecisionBuilder<'_, '_> {
         response
     }
 
-    fn scram_deletion(&self, one: &ScramCredentialDeletion) -> Result<MetadataRecord, ApiError> {
-        self.check_scram_user(&one.name, one.mechanism)?;
-        if !self.image().security.scram.contains_key(&(one.name.to_string(), one.mechanism)) {
+    fn scram_deletion(&self, deletion: &ScramCredentialDeletion) -> Result<MetadataRecord, ApiError> {
+        self.check_scram_user(&deletion.name, deletion.mechanism)?;
+        if !self.image().security.scram.contains_key(&(deletion.name.to_string(), deletion.mechanism)) {
             let missing = "Attempt to delete a user credential that does not exist";
             return Err(ApiError::new(ErrorCode::RESOURCE_NOT_FOUND, missing));
         }
         let record = RemoveUserScramCredentialRecord::default();
-        Ok(record.with_name(one.name.clone()).with_mechanism(one.mechanism).into())
+        Ok(record.with_name(deletion.name.clone()).with_mechanism(deletion.mechanism).into())
     }
 
-    fn scram_upsertion(&self, one: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiError> {
-        let hash = self.check_scram_user(&one.name, one.mechanism)?;
+    fn scram_upsertion(&self, upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiError> {
+        let hash = self.check_scram_user(&upsertion.name, upsertion.mechanism)?;
         let unacceptable = |text: &'static str| ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, text);
-        if one.iterations < MIN_ITERATIONS {
+        if upsertion.iterations < MIN_ITERATIONS {
             return Err(unacceptable("Too few iterations"));
         }
-        if one.iterations > MAX_ITERATIONS {
+        if upsertion.iterations > MAX_ITERATIONS {
             return Err(unacceptable("Too many iterations"));
         }
-        Ok(Credential::new(hash, &one.salted_password, &one.salt, one.iterations)
-            .record(hash, &one.name)
+        Ok(Credential::new(hash, &upsertion.salted_password, &upsertion.salt, upsertion.iterations)
+            .record(hash, &upsertion.name)
             .into())
     }
 
     /// Checks what deletions and upsertions have in common, and returns the hash function of the mechanism.
     fn check_scram_user(&self, name: &str, mechanism: i8) -> Result<Hash, ApiError> {
-        if self.state.level() < levels::SCRAM {
+        if self.state.metadata_version() < levels::SCRAM {
             let old = "The current metadata.version does not support SCRAM";
             return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, old));
         }

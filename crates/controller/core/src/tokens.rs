@@ -24,7 +24,7 @@ impl State {
     fn token_secret(&self) -> Result<String, ErrorCode> {
         let secret = self.settings.config.tokens.secret_text();
         let secret = secret.ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)?;
-        if self.level() < levels::DELEGATION_TOKENS {
+        if self.metadata_version() < levels::DELEGATION_TOKENS {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         Ok(secret.to_owned())
@@ -65,7 +65,7 @@ impl DecisionBuilder<'_, '_> {
         let expires = max.min(now.plus(config.expiry_time_ms));
         let id = show_id(self.new_id());
         let hmac = token::hmac(&secret, &id);
-        if let Some(index) = &mut self.soft.tokens {
+        if let Some(index) = &mut self.soft_state.tokens {
             index.insert(token::index_key(&hmac), id.clone());
         }
         let renewers =
@@ -152,11 +152,11 @@ impl DecisionBuilder<'_, '_> {
             false => self.state.settings.config.tokens.expiry_check_interval_ms,
         };
         expired.into_iter().for_each(|token| self.remove_token(token));
-        self.soft.timers.set(Timer::ExpiredTokens, self.ctx.now.plus(interval));
+        self.soft_state.timers.set(Timer::ExpiredTokens, self.ctx.now.plus(interval));
     }
 
     fn remove_token(&mut self, token: DelegationTokenRecord) {
-        if let (Some(index), Ok(secret)) = (&mut self.soft.tokens, self.state.token_secret()) {
+        if let (Some(index), Ok(secret)) = (&mut self.soft_state.tokens, self.state.token_secret()) {
             index.remove(&token::index_key(&token::hmac(&secret, &token.token_id)));
         }
         self.add(RemoveDelegationTokenRecord::default().with_token_id(token.token_id));
@@ -168,7 +168,7 @@ impl DecisionBuilder<'_, '_> {
         let tokens = &self.state.image.security.tokens;
         // The metadata contains no HMACs, so the first lookup computes them for all tokens and builds an
         // index.
-        let index = self.soft.tokens.get_or_insert_with(|| {
+        let index = self.soft_state.tokens.get_or_insert_with(|| {
             let key = |id: &String| (token::index_key(&token::hmac(&secret, id)), id.clone());
             tokens.keys().map(key).collect()
         });

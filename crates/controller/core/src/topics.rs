@@ -38,10 +38,11 @@ impl DecisionBuilder<'_, '_> {
     fn place(&mut self, spec: PlacementSpec) -> Result<Vec<Vec<NodeId>>, ApiError> {
         // A broker in controlled shutdown gets no new replicas. A fenced broker gets new replicas, because it
         // is expected back.
-        let stays = |broker: &&Arc<BrokerRegistration>| broker.fenced || !broker.in_controlled_shutdown;
+        let is_not_shutting_down =
+            |broker: &&Arc<BrokerRegistration>| broker.fenced || !broker.in_controlled_shutdown;
         let brokers = self.state.image.brokers.values();
         let usable = brokers
-            .filter(stays)
+            .filter(is_not_shutting_down)
             .filter(|broker| self.state.takes_replicas(broker))
             .map(|broker| UsableBroker { id: broker.id, rack: broker.rack.clone(), fenced: broker.fenced });
         let usable: Vec<UsableBroker> = usable.collect();
@@ -50,8 +51,9 @@ impl DecisionBuilder<'_, '_> {
             ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, why)
         };
         let placed = place(&usable, spec, self.ctx.rng).map_err(|why| refuse(&why))?;
-        let up = |replicas: &Vec<NodeId>| replicas.iter().any(|node| self.state.is_active(*node));
-        if !placed.iter().all(up) {
+        let has_active_replica =
+            |replicas: &Vec<NodeId>| replicas.iter().any(|node| self.state.is_active(*node));
+        if !placed.iter().all(has_active_replica) {
             return Err(refuse("All brokers are currently fenced or in controlled shutdown."));
         }
         Ok(placed)
@@ -108,7 +110,7 @@ impl DecisionBuilder<'_, '_> {
     ) -> Result<PartitionRecord, ApiError> {
         let isr: Vec<NodeId> = replicas.iter().filter(|node| self.state.is_active(**node)).copied().collect();
         let unreachable_count =
-            |node: &NodeId| self.soft.reachability.unreachable_count(self.state, &replicas, *node);
+            |node: &NodeId| self.soft_state.reachability.unreachable_count(self.state, &replicas, *node);
         let Some(leader) = isr.iter().copied().min_by_key(unreachable_count) else {
             let message = format!(
                 "All brokers specified in the manual partition assignment for partition {index} are fenced or in \
@@ -116,7 +118,7 @@ impl DecisionBuilder<'_, '_> {
             );
             return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
         };
-        let directories = if self.state.level() < levels::DIRECTORIES {
+        let directories = if self.state.metadata_version() < levels::DIRECTORIES {
             Vec::new()
         } else {
             replicas.iter().map(|node| self.state.new_dir(*node)).collect()

@@ -105,12 +105,13 @@ impl Driver {
     fn tick(&mut self) {
         let image = self.context.image.get();
         let responses = self.context.replicas.leader_responses();
-        let fetched = |id| responses.get(&id).copied();
+        let last_fetch_response = |id| responses.get(&id).copied();
         let has_ended = |id, epoch| self.context.health.has_ended((id, epoch));
         let replicas = &self.context.replicas;
         let node = replicas.node();
         let mut state = replicas.connectivity().state.lock();
-        let due = state.tick_with(replicas.connectivity().now(), node, &image, &has_ended, &fetched);
+        let due =
+            state.tick_with(replicas.connectivity().now(), node, &image, &has_ended, &last_fetch_response);
         if state.heartbeats_are_failing()
             && let Some(quorum) = &self.context.quorum
         {
@@ -126,12 +127,12 @@ impl Driver {
         self.connections
             .retain(|id| due.contains(id) || self.in_flight.contains(id) || self.failures.contains(id));
         for id in due {
-            self.send(&image, id, newer_than);
+            self.send_probe(&image, id, newer_than);
         }
     }
 
     /// Sends a probe, unless one is in flight.
-    fn send(&mut self, image: &Image, id: NodeId, newer_than: Offset) {
+    fn send_probe(&mut self, image: &Image, id: NodeId, newer_than: Offset) {
         let replicas = &self.context.replicas;
         let Some(peer) = self.connections.to_broker(image, id, &replicas.config().listeners.to_brokers)
         else {

@@ -71,22 +71,34 @@ fn address(
     let is_static = quorum.status().borrow().kraft_version == 0;
     let mut listed = view.voters.iter().filter(|voter| voter.id == id).flat_map(|voter| &voter.endpoints);
     if let Some(name) = config.listeners.controllers.first()
-        && let Some(at) = listed.find(|at| *at.name == **name)
+        && let Some(endpoint) = listed.find(|endpoint| *endpoint.name == **name)
     {
-        return Some(ControllerAddress { id, host: at.host.clone(), port: at.port });
+        return Some(ControllerAddress { id, host: endpoint.host.clone(), port: endpoint.port });
     }
-    let registered = if is_static { None } else { registered(config, &image, id) };
+    let registered = if is_static { None } else { registered_endpoint(config, &image, id) };
     let voter = || view.voters.into_iter().find(|voter| voter.id == id)?.endpoints.into_iter().next();
     let configured = || config.quorum.voters.iter().find(|voter| voter.id == id);
     registered
-        .map(|at| ControllerAddress { id, host: at.host.clone(), port: at.port })
-        .or_else(|| voter().map(|at| ControllerAddress { id, host: at.host, port: at.port }))
-        .or_else(|| configured().map(|at| ControllerAddress { id, host: (*at.host).into(), port: at.port }))
+        .map(|endpoint| ControllerAddress { id, host: endpoint.host.clone(), port: endpoint.port })
+        .or_else(|| {
+            voter().map(|endpoint| ControllerAddress { id, host: endpoint.host, port: endpoint.port })
+        })
+        .or_else(|| {
+            configured().map(|endpoint| ControllerAddress {
+                id,
+                host: (*endpoint.host).into(),
+                port: endpoint.port,
+            })
+        })
 }
 
 /// Returns a registered controller's endpoint for the first name in `controller.listener.names`. Connections
 /// to controllers use the authentication and TLS settings of that listener.
-pub(crate) fn registered<'a>(config: &BrokerConfig, image: &'a Image, id: NodeId) -> Option<&'a Endpoint> {
+pub(crate) fn registered_endpoint<'a>(
+    config: &BrokerConfig,
+    image: &'a Image,
+    id: NodeId,
+) -> Option<&'a Endpoint> {
     let name = config.listeners.controllers.first()?;
     image.controllers.get(&id)?.listeners.iter().find(|at| *at.name == **name)
 }
@@ -113,7 +125,7 @@ mod tests {
         image.apply(&MetadataEntry::at_level(record, i16::MAX));
         let mut config = BrokerConfig::default();
         config.listeners.controllers = vec!["SECURE".into(), "PLAIN".into()];
-        assert_eq!(registered(&config, &image, 2).map(|at| at.port), Some(2));
-        assert_eq!(registered(&config, &image, 3), None);
+        assert_eq!(registered_endpoint(&config, &image, 2).map(|at| at.port), Some(2));
+        assert_eq!(registered_endpoint(&config, &image, 3), None);
     }
 }

@@ -62,9 +62,9 @@ pub trait Subscriber: Send + Sync + 'static {
 /// Returns Kafka's replication factor of three, or less for a smaller cluster.
 ///
 /// The number of `brokers` alone may understate the cluster's size, because some may not have started yet.
-/// The replication factor of `__consumer_offsets` (`of_offsets`) indicates the intended size.
-pub fn default_replication_factor(of_offsets: i32, brokers: usize) -> i16 {
-    of_offsets.max(brokers.min(3) as i32).clamp(1, 3) as i16
+/// The replication factor of `__consumer_offsets` (`offsets_replication_factor`) indicates the intended size.
+pub fn default_replication_factor(offsets_replication_factor: i32, brokers: usize) -> i16 {
+    offsets_replication_factor.max(brokers.min(3) as i32).clamp(1, 3) as i16
 }
 
 /// Creates a topic if it is missing, and returns when this broker's metadata has it.

@@ -184,7 +184,7 @@ impl Runner {
     async fn run(mut self, mut stopping: watch::Receiver<bool>) -> Result<()> {
         // Publish the image of the local snapshot without waiting for a controller, which is safe because a
         // snapshot contains only committed records.
-        self.publish();
+        self.publish_image();
         let mut synced_at = tokio::time::Instant::now();
         loop {
             if synced_at.elapsed() >= millis(SYNC_MS) {
@@ -251,7 +251,7 @@ impl Runner {
             Action::Append { records, high_watermark } => {
                 let accepted = self.store.append(records)?;
                 if self.store.apply_to(high_watermark)? {
-                    self.publish();
+                    self.publish_image();
                 }
                 self.has_fetched = true;
                 accepted
@@ -264,7 +264,7 @@ impl Runner {
             Action::AppendToSnapshot { id, bytes, last } => {
                 let accepted = self.store.append_to_snapshot(id, &bytes, last)?;
                 if last && accepted.is_ok() {
-                    self.publish();
+                    self.publish_image();
                 }
                 accepted
             }
@@ -292,7 +292,7 @@ impl Runner {
         }
     }
 
-    fn publish(&mut self) {
+    fn publish_image(&mut self) {
         self.observer.set_kraft_version(self.store.kraft_version());
         self.version.send_replace(self.store.kraft_version());
         (self.publish)(Arc::new(self.store.image().clone()));

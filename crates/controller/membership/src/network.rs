@@ -133,24 +133,24 @@ impl NetworkWatch {
         RoundConditions { machine_clock: self.context.clock.machine(), witnesses }
     }
 
-    /// Waits until the round after `last` is due.
+    /// Waits until the round after `last_round` is due.
     async fn wait_for_next_round(
         &self,
         controller: &ActiveController,
         conditions: &RoundConditions,
-        last: &ClockRound,
+        last_round: &ClockRound,
     ) {
         let clock = &self.context.clock;
         // Without other nodes there is no clock to compare with, so wait until one appears in the metadata.
-        if last.connectivity == Connectivity::Alone {
+        if last_round.connectivity == Connectivity::Alone {
             self.context.image.watch().until(|image| self.knows_others(image)).await;
             return;
         }
         let corrector = clock.corrector();
         // Retry on the next tick while no node responds and nothing can expire until one does.
-        let pause_ms = if corrector.is_expiry_paused() && last.connectivity == Connectivity::Isolated {
+        let pause_ms = if corrector.is_expiry_paused() && last_round.connectivity == Connectivity::Isolated {
             0
-        } else if corrector.confirmed().is_none() || corrector.is_skewed() || last.silent > 0 {
+        } else if corrector.confirmed().is_none() || corrector.is_skewed() || last_round.silent > 0 {
             RETRY_MS
         } else {
             INTERVAL_MS

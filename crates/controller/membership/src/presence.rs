@@ -106,7 +106,7 @@ impl BrokerLossDetector {
         let node_id = config.node_id;
         let idle_connections =
             Arc::new(IdleConnections::new(config.listeners.inter_broker.clone(), peers, health));
-        Task::start("broker-ports", idle_connections.clone().follow(node_id)).detach();
+        Task::start("broker-ports", idle_connections.clone().run(node_id)).detach();
         let connections = Mutex::default();
         let has_proxy = AtomicBool::new(false);
         let detector =
@@ -122,7 +122,7 @@ impl BrokerLossDetector {
         let Some((id, epoch)) = self.connections.lock().record_close(connection) else { return };
         debug!("The connection of the last heartbeat of broker {id} was closed");
         let term = self.quorum.status().borrow().epoch;
-        spawn_job(self.clone().check(Suspect { id, epoch, since: self.clock.ticks(), term }));
+        spawn_job(self.clone().check_suspect(Suspect { id, epoch, since: self.clock.ticks(), term }));
     }
 
     /// Checks every broker whenever this controller becomes active. Connections from an earlier term prove
@@ -141,13 +141,13 @@ impl BrokerLossDetector {
             let image = self.image.get();
             for registration in image.alive_brokers().filter(|registration| registration.id != self.node_id) {
                 let suspect = Suspect { id: registration.id, epoch: registration.epoch, since, term };
-                spawn_job(self.clone().check(suspect));
+                spawn_job(self.clone().check_suspect(suspect));
             }
         }
     }
 
     /// Reports the broker to the controller if its process has exited. Returns early after a new heartbeat.
-    async fn check(self: Arc<Self>, suspect: Suspect) {
+    async fn check_suspect(self: Arc<Self>, suspect: Suspect) {
         while self.is_still_suspected(suspect) {
             let Some(closed) = self.closed_by_broker(suspect).await else { continue };
             match self.idle_connections.connect(closed.socket()).await {

@@ -99,8 +99,8 @@ pub fn register(
                 Ok(response) => ErrorCode(response.error_code),
                 Err(code) => code,
             };
-            let why = explain(config, &request.cluster_id, code);
-            if is_final(code) {
+            let why = explain_registration_error(config, &request.cluster_id, code);
+            if is_permanent_error(code) {
                 bail!(why);
             }
             warn_once!(warnings, "[BrokerLifecycleManager id={node_id}] {why}. Retrying");
@@ -119,7 +119,7 @@ pub fn register(
 }
 
 /// True if a retry would get the same answer.
-fn is_final(code: ErrorCode) -> bool {
+fn is_permanent_error(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::INCONSISTENT_CLUSTER_ID
@@ -141,7 +141,7 @@ fn configured_controllers(config: &BrokerConfig) -> String {
 }
 
 /// Explains why the broker is not registered, and names the remedy.
-fn explain(config: &BrokerConfig, cluster_id: &str, code: ErrorCode) -> String {
+fn explain_registration_error(config: &BrokerConfig, cluster_id: &str, code: ErrorCode) -> String {
     let node_id = config.node_id;
     match code {
         ErrorCode::INCONSISTENT_CLUSTER_ID => format!(
@@ -263,7 +263,7 @@ impl Registration {
                 if code == ErrorCode::NONE {
                     return info!("[BrokerLifecycleManager id={id}] Advertised the listeners and log dirs");
                 }
-                if is_final(code) {
+                if is_permanent_error(code) {
                     return warn!(
                         "[BrokerLifecycleManager id={id}] The controllers refused new listeners: {code}"
                     );

@@ -62,17 +62,17 @@ impl Filter {
         let mut next = || parts.next().filter(|part| !["", "*"].contains(part));
         // Both closures return `None` for a malformed field, and `Some(None)` for a field that matches
         // everything.
-        let number = |part: Option<&str>, codes: &[(&str, i8)]| match part {
+        let parse_code = |part: Option<&str>, codes: &[(&str, i8)]| match part {
             Some(part) => codes.iter().find(|(name, _)| name.eq_ignore_ascii_case(part)).map(|it| Some(it.1)),
             None => Some(None),
         };
         let pattern = |part: Option<&str>| part.map_or(Some(None), |part| Pattern::new(part).map(Some));
         let operations = [&Operation::ALL.map(|it| (it.name(), it as i8))[..], &[("ALL", ALL)]].concat();
         let filter = Self {
-            resource_type: number(next(), &ResourceKind::ALL.map(|it| (it.code_name(), it as i8)))?,
+            resource_type: parse_code(next(), &ResourceKind::ALL.map(|it| (it.code_name(), it as i8)))?,
             name: pattern(next())?,
-            operation: number(next(), &operations)?,
-            permission: number(next(), &PERMISSIONS)?,
+            operation: parse_code(next(), &operations)?,
+            permission: parse_code(next(), &PERMISSIONS)?,
             principal: pattern(next())?,
         };
         parts.next().is_none().then_some(filter)

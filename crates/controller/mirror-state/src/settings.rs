@@ -125,7 +125,11 @@ impl Settings {
         let rate = reader.number("mirror.replication.throttled.rate", 0..=i64::MAX)?;
         let is_tiered = reader.text("remote.storage.enable").parse();
         Ok(Self {
-            servers: reader.text("bootstrap.servers").split(',').map(address).collect::<Result<_, _>>()?,
+            servers: reader
+                .text("bootstrap.servers")
+                .split(',')
+                .map(parse_address)
+                .collect::<Result<_, _>>()?,
             tls: has_tls.then(|| client_tls_config(&|key| values.get(key).map(String::as_str))),
             auth: protocol.sasl().then(|| reader.auth()).transpose()?,
             topics: [reader.patterns("topics.include")?, reader.patterns("topics.exclude")?],
@@ -200,7 +204,7 @@ fn check_key(key: &str, value: &str) -> Result<(), String> {
     })
 }
 
-fn address(text: &str) -> Result<(Arc<str>, u16), String> {
+fn parse_address(text: &str) -> Result<(Arc<str>, u16), String> {
     let parse = |text: &str| {
         let (host, port) = text.split_once("://").map_or(text, |(_, rest)| rest).rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']');

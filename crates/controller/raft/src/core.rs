@@ -73,14 +73,14 @@ pub type Sink<'a, M> = dyn FnMut(Output<'_, M>) + 'a;
 pub struct Core<M: StateMachine> {
     options: Options,
     codec: Codec<M>,
-    raw: RawNode<RaftStore>,
+    raw_node: RawNode<RaftStore>,
     machine: Replicated<M>,
     log: Box<dyn MetadataLog>,
     files: Box<dyn Files>,
     /// Raft id of this member.
     raft_id: u64,
     /// Voters as of the last applied entry.
-    quorum: Membership,
+    membership: Membership,
     /// Accepted commands without an answer yet.
     pending_commands: BTreeSet<RequestToken>,
     /// Responses that the next round emits.
@@ -156,15 +156,15 @@ impl<M: StateMachine> Core<M> {
         let applied_term = raft::Storage::term(&recovered.store, recovered.applied)?;
         let rejoining = recovered.store.lost_term().map(|_| rejoin::Rejoining::new(raft_id, ctx));
         let replayed = recovered.replayed;
-        let raw = RawNode::new(&config, recovered.store, &logger())?;
+        let raw_node = RawNode::new(&config, recovered.store, &logger())?;
         let mut core = Self {
             codec,
-            raw,
+            raw_node,
             machine: Replicated::new(replayed.state),
             log: recovered.log,
             files: recovered.files,
             raft_id,
-            quorum: replayed.quorum,
+            membership: replayed.quorum,
             pending_commands: BTreeSet::new(),
             responses: VecDeque::new(),
             voter_changes: voters::VoterChanges::default(),
@@ -189,7 +189,7 @@ impl<M: StateMachine> Core<M> {
         };
         core.reseed_jitter(ctx);
         if core.is_sole_voter() {
-            core.raw.campaign()?;
+            core.raw_node.campaign()?;
         }
         Ok(core)
     }
@@ -206,7 +206,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Returns the voters as of the last applied entry.
     pub fn membership(&self) -> &Membership {
-        &self.quorum
+        &self.membership
     }
 
     /// Returns the raft id of this member.
@@ -218,48 +218,48 @@ impl<M: StateMachine> Core<M> {
     pub fn status(&self) -> Status {
         Status {
             leader: self.leader(),
-            epoch: epoch_of(self.raw.raft.term),
+            epoch: epoch_of(self.raw_node.raft.term),
             is_active: self.machine.is_active(),
             awaits_vote: self.awaits_vote(),
             high_watermark: self.log.end(),
-            kraft_version: self.quorum.kraft_version,
+            kraft_version: self.membership.kraft_version,
             error: None,
         }
     }
 
     /// True if this member is rejoining, or cannot vote although its node id is in the list of voters.
     fn awaits_vote(&self) -> bool {
-        let is_named = self.quorum.voters.iter().any(|voter| voter.id == self.options.node_id);
-        self.is_rejoining() || (is_named && !self.conf().voters.contains(&self.raft_id))
+        let is_named = self.membership.voters.iter().any(|voter| voter.id == self.options.node_id);
+        self.is_rejoining() || (is_named && !self.conf_state().voters.contains(&self.raft_id))
     }
 
     /// Returns the leader's node id, if this member knows a leader.
     pub fn leader(&self) -> Option<NodeId> {
-        node_of(self.raw.raft.leader_id)
+        node_of(self.raw_node.raft.leader_id)
     }
 
-    fn leads(&self) -> bool {
-        self.raw.raft.state == StateRole::Leader
+    fn is_leader(&self) -> bool {
+        self.raw_node.raft.state == StateRole::Leader
     }
 
     /// Returns raft's own list of the voters and learners, by raft id.
-    fn conf(&self) -> &ConfState {
-        self.raw.store().conf_state()
+    fn conf_state(&self) -> &ConfState {
+        self.raw_node.store().conf_state()
     }
 
     fn is_sole_voter(&self) -> bool {
-        let conf = self.conf();
+        let conf = self.conf_state();
         conf.voters == [self.raft_id] && conf.voters_outgoing.is_empty() && !self.is_rejoining()
     }
 
     /// True if this member needs no timers: it is a single voter without learners.
     fn needs_no_ticks(&self) -> bool {
-        self.is_sole_voter() && self.conf().learners.is_empty()
+        self.is_sole_voter() && self.conf_state().learners.is_empty()
     }
 
     /// Handles a message from another member. An invalid message is dropped, as if the network had lost it.
     pub fn step(&mut self, message: Message, ctx: &mut Ctx<'_>) {
-        if let Err(why) = self.check(&message) {
+        if let Err(why) = self.check_message(&message) {
             let kind = message.msg_type;
             let node = node_of(message.from).unwrap_or(-1);
             let refused = Some((message.from, why.to_string()));
@@ -271,7 +271,7 @@ impl<M: StateMachine> Core<M> {
         }
         let Some(message) = self.filter_for_rejoin(message, ctx) else { return };
         let from = message.from;
-        let raft = &self.raw.raft;
+        let raft = &self.raw_node.raft;
         match message.msg_type() {
             // Ottla reuses this type for a follower's report that an observer has contacted it.
             MessageType::MsgUnreachable => return self.record_observer_report(&message),
@@ -282,7 +282,7 @@ impl<M: StateMachine> Core<M> {
             }
             _ => {}
         }
-        if let Err(error) = self.raw.step(message) {
+        if let Err(error) = self.raw_node.step(message) {
             tracing::debug!("raft-rs rejected a message: {error}");
             return;
         }
@@ -291,14 +291,14 @@ impl<M: StateMachine> Core<M> {
 
     /// Reports that a message to a member was not delivered.
     pub fn report_unreachable(&mut self, to: u64) {
-        self.raw.report_unreachable(to);
+        self.raw_node.report_unreachable(to);
     }
 
     /// Reports whether a message with a snapshot reached a member. Call this for every such message: until
     /// then, raft sends nothing else to the member.
     pub fn report_snapshot(&mut self, to: u64, delivered: bool) {
         let status = if delivered { raft::SnapshotStatus::Finish } else { raft::SnapshotStatus::Failure };
-        self.raw.report_snapshot(to, status);
+        self.raw_node.report_snapshot(to, status);
     }
 
     /// Passes a command to the machine. `token` identifies the answer and must not be reused.
@@ -346,7 +346,7 @@ impl<M: StateMachine> Core<M> {
     pub fn process(&mut self, ctx: &mut Ctx<'_>, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
         if self.is_rejoining() {
             // Record this durably first, so that a restart does not restore the vote prematurely.
-            self.raw.mut_store().set_rejoining(true)?;
+            self.raw_node.mut_store().set_rejoining(true)?;
         }
         loop {
             self.tick(ctx);
@@ -360,11 +360,12 @@ impl<M: StateMachine> Core<M> {
             }
             self.advance_voter_change(ctx)?;
             self.send_responses(out);
-            if self.raw.has_ready() {
-                let leader = Some(self.raw.raft.leader_id).filter(|id| self.conf().voters.contains(id));
+            if self.raw_node.has_ready() {
+                let leader =
+                    Some(self.raw_node.raft.leader_id).filter(|id| self.conf_state().voters.contains(id));
                 self.handle_ready(ctx.now, out)?;
                 // A leader that has removed itself resigns, so its followers need not wait for it.
-                if !self.leads() && leader.is_some_and(|id| !self.conf().voters.contains(&id)) {
+                if !self.is_leader() && leader.is_some_and(|id| !self.conf_state().voters.contains(&id)) {
                     self.replace_leader(ctx);
                 }
             } else if !self.campaign_alone()? {
@@ -400,7 +401,7 @@ impl<M: StateMachine> Core<M> {
     /// Writes the vote from an unfinished election to `quorum-state`. Otherwise a Kafka controller that takes
     /// over this directory could vote again, and the epoch could get a second leader.
     fn record_vote(&mut self) -> Result<(), RaftError> {
-        let stored = self.raw.store().hard_state();
+        let stored = self.raw_node.store().hard_state();
         let epoch = epoch_of(stored.term);
         if let Some(candidate) = node_of(stored.vote)
             && stored.vote != self.raft_id
@@ -415,19 +416,19 @@ impl<M: StateMachine> Core<M> {
     fn accept_batch(&mut self, batch: &bytes::Bytes) -> Result<(), RaftError> {
         let bad = |why| RaftError::InvalidRecords { offset: self.log.end(), why };
         let batch = ottla_records::Batch::parse(batch, 0).expect("this member built the batch");
-        let records = (self.codec.decode)(&batch, epoch_of(self.raw.raft.term)).map_err(bad)?;
+        let records = (self.codec.decode)(&batch, epoch_of(self.raw_node.raft.term)).map_err(bad)?;
         self.machine.accept(Decision { records, responses: Vec::new() });
         Ok(())
     }
 
     /// Updates Kafka's `quorum-state` file after a change of leader or epoch.
     fn record_leader(&mut self) {
-        let now = (self.leader(), epoch_of(self.raw.raft.term));
-        if now == self.recorded_leader {
+        let leader_and_epoch = (self.leader(), epoch_of(self.raw_node.raft.term));
+        if leader_and_epoch == self.recorded_leader {
             return;
         }
-        self.recorded_leader = now;
-        if let (Some(leader), epoch) = now
+        self.recorded_leader = leader_and_epoch;
+        if let (Some(leader), epoch) = leader_and_epoch
             // An error is only logged, because only a Kafka controller that takes over this directory needs
             // the file.
             && let Err(error) = self.files.record_leader(leader, epoch)

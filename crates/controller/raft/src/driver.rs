@@ -121,9 +121,10 @@ where
     let shared = Arc::new(HandleState::default());
     let handle =
         Handle { events, status: watching, shared: shared.clone(), raft_id: core.raft_id(), directory_id };
-    let (waiting, changing) = Default::default();
+    let (command_replies, voter_change_replies) = Default::default();
     let started = clock.monotonic();
-    let effects = Effects { publish, transport, metrics, clock: clock.clone(), waiting, changing };
+    let effects =
+        Effects { publish, transport, metrics, clock: clock.clone(), command_replies, voter_change_replies };
     let driver = Driver {
         core,
         effects,
@@ -149,9 +150,9 @@ struct Effects<M: StateMachine> {
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
     /// Callers, each with the monotonic time of its command.
-    waiting: HashMap<RequestToken, (Duration, Reply<M>)>,
+    command_replies: HashMap<RequestToken, (Duration, Reply<M>)>,
     /// Callers that wait for a change of the voters.
-    changing: HashMap<RequestToken, VoterChangeReply>,
+    voter_change_replies: HashMap<RequestToken, VoterChangeReply>,
 }
 
 impl<M: StateMachine> Effects<M> {
@@ -176,7 +177,7 @@ impl<M: StateMachine> Effects<M> {
             Output::Addresses(addresses) => self.transport.addresses(addresses),
             // The caller may have dropped the future.
             Output::Response(token, response) => {
-                let Some((since, reply)) = self.waiting.remove(&token) else { return };
+                let Some((since, reply)) = self.command_replies.remove(&token) else { return };
                 if response.is_ok() {
                     let time = self.clock.monotonic().saturating_sub(since);
                     self.metrics.commits.add(time);
@@ -184,7 +185,7 @@ impl<M: StateMachine> Effects<M> {
                 let _ = reply.send(response);
             }
             Output::VoterChangeResult(token, response) => {
-                let _ = self.changing.remove(&token).map(|reply| reply.send(response));
+                let _ = self.voter_change_replies.remove(&token).map(|reply| reply.send(response));
             }
         }
     }
@@ -221,7 +222,7 @@ impl<M: StateMachine> Driver<M> {
         if let Some(error) = &error {
             tracing::error!("The metadata quorum's driver stops: {error}");
         }
-        self.effects.waiting.drain().for_each(|(_, (_, reply))| {
+        self.effects.command_replies.drain().for_each(|(_, (_, reply))| {
             let _ = reply.send(Err(SubmitError::Stopped));
         });
         self.status.send_modify(|status| {
@@ -283,11 +284,11 @@ impl<M: StateMachine> Driver<M> {
         };
         match event {
             Event::Command(command, reply) => {
-                self.effects.waiting.insert(token, (self.clock.monotonic(), reply));
+                self.effects.command_replies.insert(token, (self.clock.monotonic(), reply));
                 self.core.command(token, command, &mut ctx);
             }
             Event::Change(change, reply) => {
-                self.effects.changing.insert(token, reply);
+                self.effects.voter_change_replies.insert(token, reply);
                 self.core.change_voters(token, change, &mut ctx);
             }
             Event::Step(message) => self.core.step(*message, &mut ctx),
@@ -351,12 +352,15 @@ impl<M: StateMachine> Driver<M> {
         // A new leader serves requests before its followers have responded, so publish again as soon as their
         // log end offsets become known.
         let heard = self.core.members_heard();
-        let fresh = self.published_view.as_ref().is_some_and(|(at, of, voters, heard_then)| {
-            (of.leader, of.epoch, *heard_then) == (new.leader, new.epoch, heard)
-                && voters == membership
-                && now.since(*at) < MAX_VIEW_AGE_MS
-        });
-        if !fresh {
+        let is_view_current = self.published_view.as_ref().is_some_and(
+            |(published_at, published_status, voters, heard_then)| {
+                (published_status.leader, published_status.epoch, *heard_then)
+                    == (new.leader, new.epoch, heard)
+                    && voters == membership
+                    && now.since(*published_at) < MAX_VIEW_AGE_MS
+            },
+        );
+        if !is_view_current {
             let membership = membership.clone();
             self.shared.set_view(self.core.quorum(self.clock.wall()));
             self.published_view = Some((now, new.clone(), membership, heard));

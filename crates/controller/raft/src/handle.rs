@@ -193,7 +193,7 @@ impl<M: StateMachine> Handle<M> {
         // A node with `controller.quorum.voters` has the plain raft id, which is derived from the node id
         // alone, whatever its directory is.
         let is_plain = sender_raft_id == plain;
-        let recorded = self.other_voter(&sender);
+        let recorded = self.conflicting_voter_directory(&sender);
         if is_plain && !self.shared.claims.lock().admit(sender.id, sender.directory_id, recorded) {
             self.notify(Event::Contested(plain));
             return Err(RejectedSender::DuplicateNodeId);
@@ -220,14 +220,14 @@ impl<M: StateMachine> Handle<M> {
     }
 
     /// Returns the directory that the log has for the sender's node id, if the sender has another directory.
-    fn other_voter(&self, sender: &PeerInfo) -> Option<Uuid> {
-        let another = |voter: &&ReplicaView| {
+    fn conflicting_voter_directory(&self, sender: &PeerInfo) -> Option<Uuid> {
+        let has_other_directory = |voter: &&ReplicaView| {
             voter.id == sender.id && !voter.directory_id.is_nil() && voter.directory_id != sender.directory_id
         };
         if self.status.borrow().kraft_version == 0 {
             return None;
         }
-        self.shared.view.lock().voters.iter().find(another).map(|voter| voter.directory_id)
+        self.shared.view.lock().voters.iter().find(has_other_directory).map(|voter| voter.directory_id)
     }
 
     /// Reports that a connection was closed. If the leader's last message came over this connection, its

@@ -392,11 +392,11 @@ pub fn truncation_offset(
     end: Offset,
 ) -> Offset {
     // Find the latest local epoch that is not newer than `epoch`, and its end in the local log.
-    let at = epochs.partition_point(|(ours, _)| *ours <= epoch);
-    let ours_ends = epochs.get(at).map_or(log_end, |(_, start)| *start);
-    match at.checked_sub(1).map(|at| epochs[at].0) {
-        Some(ours) if ours == epoch => ours_ends.min(end),
-        Some(_) => ours_ends,
+    let index = epochs.partition_point(|(local_epoch, _)| *local_epoch <= epoch);
+    let local_end = epochs.get(index).map_or(log_end, |(_, start)| *start);
+    match index.checked_sub(1).map(|index| epochs[index].0) {
+        Some(local_epoch) if local_epoch == epoch => local_end.min(end),
+        Some(_) => local_end,
         None => epochs.first().map_or(log_end, |(_, start)| *start).min(end),
     }
 }

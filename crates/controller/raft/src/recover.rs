@@ -63,8 +63,8 @@ pub(crate) fn recover<M: StateMachine>(
     let old_store = RaftStore::open(keys)?;
     // The offset at which the metadata log would end after all of raft's entries. It is `None` if raft's
     // state is missing, if raft's log has a gap, or if the metadata log is longer.
-    let raft_end = old_store.as_ref().ok().map(end_of).transpose()?.flatten();
-    let raft_end = raft_end.filter(|end| !is_longer(&*log, *end));
+    let raft_end = old_store.as_ref().ok().map(end_offset_of_raft_log).transpose()?.flatten();
+    let raft_end = raft_end.filter(|end| !extends_past_raft_log(&*log, *end));
     // From here on, `raft` is `Some` only while raft's stored state is still considered usable.
     let raft = if raft_end.is_some() { old_store.as_ref().ok() } else { None };
     let mut selection = SnapshotSelection::read(&*files, raft_end)?;
@@ -128,7 +128,7 @@ pub(crate) fn recover<M: StateMachine>(
 
 /// True if the metadata log has records after `raft_end`. Ottla writes every batch to raft's log first, so
 /// either Kafka wrote these records or raft's store has lost writes.
-fn is_longer(log: &dyn MetadataLog, raft_end: Offset) -> bool {
+fn extends_past_raft_log(log: &dyn MetadataLog, raft_end: Offset) -> bool {
     if log.end() <= raft_end {
         return false;
     }
@@ -156,7 +156,7 @@ fn is_outdated<S>(raft: &RaftStore, replayed: &ReplayedState<S>) -> bool {
 
 /// Returns the end offset of the metadata log after all entries of raft's log are applied. `None` if entries
 /// are missing in between.
-fn end_of(raft: &RaftStore) -> Result<Option<Offset>, RaftError> {
+fn end_offset_of_raft_log(raft: &RaftStore) -> Result<Option<Offset>, RaftError> {
     let compaction_point = raft.compaction_point();
     let mut index = compaction_point.index;
     let mut end = compaction_point.offset;

@@ -95,7 +95,7 @@ pub(crate) struct RaftStore {
     compaction_point: CompactionPoint,
     raft_id: u64,
     lost_term: Option<u64>,
-    last: u64,
+    last_entry_index: u64,
     /// The newest entries, without gaps.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
@@ -112,11 +112,14 @@ fn delete_entries(from: u64, to: u64) -> KeyChange {
     KeyChange::DeleteRange(entry_key(from).to_vec(), entry_key(to).to_vec())
 }
 
-fn decoded<T: Message + Default>(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<T>, RaftError> {
+fn decode_protobuf<T: Message + Default>(
+    bytes: Option<Vec<u8>>,
+    what: &'static str,
+) -> Result<Option<T>, RaftError> {
     bytes.map(|bytes| T::decode(&*bytes).map_err(|_| RaftError::BadStore { what })).transpose()
 }
 
-fn number(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<u64>, RaftError> {
+fn decode_u64(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<u64>, RaftError> {
     let number = |bytes: Vec<u8>| bytes.try_into().map(u64::from_be_bytes);
     bytes.map(|bytes| number(bytes).map_err(|_| RaftError::BadStore { what })).transpose()
 }
@@ -129,10 +132,12 @@ impl RaftStore {
     ) -> Result<Result<Self, Box<dyn KeyValueStore>>, RaftError> {
         let Some(compaction_point) = keys.get(COMPACTION_POINT)? else { return Ok(Err(keys)) };
         let compaction_point = CompactionPoint::decode(&compaction_point)?;
-        let hard_state = decoded(keys.get(HARD_STATE)?, "the hard state")?.unwrap_or_default();
-        let Some(conf_state) = decoded(keys.get(CONF_STATE)?, "the members")? else { return Ok(Err(keys)) };
-        let raft_id = number(keys.get(RAFT_ID)?, "this member's raft id")?;
-        let conf_index = number(keys.get(CONF_INDEX)?, "the index of the last membership change")?;
+        let hard_state = decode_protobuf(keys.get(HARD_STATE)?, "the hard state")?.unwrap_or_default();
+        let Some(conf_state) = decode_protobuf(keys.get(CONF_STATE)?, "the members")? else {
+            return Ok(Err(keys));
+        };
+        let raft_id = decode_u64(keys.get(RAFT_ID)?, "this member's raft id")?;
+        let conf_index = decode_u64(keys.get(CONF_INDEX)?, "the index of the last membership change")?;
         let Some((raft_id, conf_index)) = raft_id.zip(conf_index) else { return Ok(Err(keys)) };
         let last = match keys.last(&entry_key(0), &entry_key(u64::MAX))? {
             Some((key, _)) => {
@@ -141,10 +146,10 @@ impl RaftStore {
             }
             None => compaction_point.index,
         };
-        let lost_term = number(keys.get(REJOINING)?, "the term of the lost log")?;
+        let lost_term = decode_u64(keys.get(REJOINING)?, "the term of the lost log")?;
         Ok(Ok(Self {
             lost_term,
-            ..Self::with(keys, raft_id, hard_state, (conf_state, conf_index), compaction_point, last)
+            ..Self::from_parts(keys, raft_id, hard_state, (conf_state, conf_index), compaction_point, last)
         }))
     }
 
@@ -177,7 +182,7 @@ impl RaftStore {
         let sync = old.is_ok() || lost_term.is_some_and(|term| term > 0);
         let mut keys = old.map_or_else(|keys| keys, |old| old.keys);
         keys.write(changes, sync)?;
-        let store = Self::with(
+        let store = Self::from_parts(
             keys,
             raft_id,
             hard_state,
@@ -207,13 +212,13 @@ impl RaftStore {
         self.keys.write(vec![change], true)
     }
 
-    fn with(
+    fn from_parts(
         keys: Box<dyn KeyValueStore>,
         raft_id: u64,
         hard_state: HardState,
         (conf_state, conf_index): (ConfState, u64),
         compaction_point: CompactionPoint,
-        last: u64,
+        last_entry_index: u64,
     ) -> Self {
         Self {
             keys,
@@ -223,7 +228,7 @@ impl RaftStore {
             compaction_point,
             raft_id,
             lost_term: None,
-            last,
+            last_entry_index,
             cache: VecDeque::new(),
             cache_bytes: 0,
             snapshot: None,
@@ -241,7 +246,7 @@ impl RaftStore {
     }
 
     pub(crate) fn last_entry_index(&self) -> u64 {
-        self.last
+        self.last_entry_index
     }
 
     pub(crate) fn conf_state(&self) -> &ConfState {
@@ -287,15 +292,15 @@ impl RaftStore {
         }
         let mut changes = vec![put(HARD_STATE, self.hard_state.encode_to_vec())];
         if let Some(first) = entries.first().map(|entry| entry.index)
-            && first <= self.last
+            && first <= self.last_entry_index
         {
             // Entries of a new leader replace ours from this index on.
-            changes.push(delete_entries(first, self.last + 1));
+            changes.push(delete_entries(first, self.last_entry_index + 1));
             self.remove_cached_from(first);
         }
         for entry in entries {
             changes.push(put(&entry_key(entry.index), entry.encode_to_vec()));
-            self.last = entry.index;
+            self.last_entry_index = entry.index;
             self.cache_bytes += entry.data.len();
             self.cache.push_back(entry);
         }
@@ -360,7 +365,7 @@ impl RaftStore {
             put(HARD_STATE, hard_state.encode_to_vec()),
         ];
         self.keys.write(changes, true)?;
-        self.last = compaction_point.index;
+        self.last_entry_index = compaction_point.index;
         self.compaction_point = compaction_point;
         self.conf_state = conf_state;
         self.hard_state = hard_state.clone();
@@ -426,7 +431,7 @@ impl RaftStore {
     }
 }
 
-fn other(error: RaftError) -> raft::Error {
+fn storage_error(error: RaftError) -> raft::Error {
     raft::Error::Store(StorageError::Other(Box::new(error)))
 }
 
@@ -445,8 +450,8 @@ impl Storage for RaftStore {
         if low <= self.compaction_point.index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
-        assert!(high <= self.last + 1, "raft-rs read an entry that was never written");
-        self.read(low, high, max_size.into().unwrap_or(u64::MAX)).map_err(other)
+        assert!(high <= self.last_entry_index + 1, "raft-rs read an entry that was never written");
+        self.read(low, high, max_size.into().unwrap_or(u64::MAX)).map_err(storage_error)
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
@@ -456,7 +461,7 @@ impl Storage for RaftStore {
         if index < self.compaction_point.index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
-        if index > self.last {
+        if index > self.last_entry_index {
             return Err(raft::Error::Store(StorageError::Unavailable));
         }
         if let Some(first) = self.cache.front().map(|entry| entry.index)
@@ -465,7 +470,7 @@ impl Storage for RaftStore {
         {
             return Ok(entry.term);
         }
-        let entries = self.read(index, index + 1, u64::MAX).map_err(other)?;
+        let entries = self.read(index, index + 1, u64::MAX).map_err(storage_error)?;
         entries.first().map(|entry| entry.term).ok_or(raft::Error::Store(StorageError::Unavailable))
     }
 
@@ -474,7 +479,7 @@ impl Storage for RaftStore {
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.last)
+        Ok(self.last_entry_index)
     }
 
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {

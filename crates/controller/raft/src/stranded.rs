@@ -83,8 +83,9 @@ impl StrandedObservers {
         let stranded = self.observers.iter().filter(|(_, requests)| {
             requests.searches_since.is_some_and(|since| now.since(since) >= timeout_ms)
         });
-        let reach = |id: &u64| stranded.clone().filter(|(_, it)| it.to_followers.contains_key(id)).count();
-        let best = followers.max_by_key(reach).filter(|id| reach(id) > 0)?;
+        let count_reaching =
+            |id: &u64| stranded.clone().filter(|(_, it)| it.to_followers.contains_key(id)).count();
+        let best = followers.max_by_key(count_reaching).filter(|id| count_reaching(id) > 0)?;
         let helped = stranded.filter(|(_, it)| it.to_leader.is_some() || it.to_followers.contains_key(&best));
         let helped: Vec<NodeId> = helped.map(|(id, _)| *id).collect();
         (2 * helped.len() > self.observers.len()).then_some((best, helped))

@@ -77,13 +77,13 @@ pub enum OffsetsCommand {
     /// OffsetFetch (9).
     Fetch(OffsetFetch),
     /// Reads all offsets of a group for a backup.
-    Positions(FetchBackupOffsets),
+    FetchForBackup(FetchBackupOffsets),
     /// OffsetDelete (47).
     Delete(OffsetDelete),
     /// Stores offsets from a mirror's source cluster.
-    Copy(CommitMirroredOffsets),
+    CommitMirrored(CommitMirroredOffsets),
     /// Caps offsets at the log end offsets of mirrored partitions.
-    Lower(CapMirroredOffsets),
+    CapMirrored(CapMirroredOffsets),
 }
 
 /// Work that the driver performs without holding the shard's lock. The driver must submit the result as a

@@ -137,8 +137,8 @@ impl GroupTypeRules for Consumer {
         Command::Consumer(ConsumerCommand::Assigned(assigned))
     }
 
-    fn apply(state: &mut Subscriptions, own: ConsumerGroupRecord) -> ConsumerGroupRecord {
-        match own {
+    fn apply(state: &mut Subscriptions, record: ConsumerGroupRecord) -> ConsumerGroupRecord {
+        match record {
             ConsumerGroupRecord::Regex(regex, topics) => {
                 let former = modern::replace(&mut state.resolved, &regex, topics);
                 ConsumerGroupRecord::Regex(regex, former)
@@ -156,11 +156,11 @@ impl GroupTypeRules for Consumer {
         let regexes = (state.resolved.iter()).map(|(regex, topics)| {
             [Some(topics.clone()), None].map(|it| ConsumerGroupRecord::Regex(regex.clone(), it))
         });
-        let old = state
+        let legacy_records = state
             .legacy_partition_metadata
             .iter()
             .map(|value| [Some(value.clone()), None].map(ConsumerGroupRecord::LegacyPartitionMetadata));
-        regexes.chain(old).collect()
+        regexes.chain(legacy_records).collect()
     }
 
     fn recount(state: &mut Subscriptions, former: Option<&Subscription>, new: Option<&Subscription>) {
@@ -201,21 +201,21 @@ impl GroupTypeRules for Consumer {
         }
     }
 
-    fn classic_session_ms(profile: &MemberMetadata<Self>) -> Option<i32> {
-        profile.details.classic.as_ref().map(|classic| classic.session_timeout_ms)
+    fn classic_session_ms(metadata: &MemberMetadata<Self>) -> Option<i32> {
+        metadata.details.classic.as_ref().map(|classic| classic.session_timeout_ms)
     }
 
     fn is_subscribed(
         state: &Subscriptions,
         image: &Image,
-        profile: &MemberMetadata<Self>,
+        metadata: &MemberMetadata<Self>,
         item: &TopicPartitionId,
     ) -> bool {
         image.topic_by_id(item.topic).is_some_and(|topic| {
-            profile.details.topics.contains(&topic.name)
+            metadata.details.topics.contains(&topic.name)
                 || state
                     .resolved
-                    .get(&profile.details.regex)
+                    .get(&metadata.details.regex)
                     .is_some_and(|it| it.topics.contains(&topic.name))
         })
     }

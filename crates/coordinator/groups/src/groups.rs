@@ -99,7 +99,7 @@ impl Groups {
     }
 
     /// Runs `action` on a group, which is created if it does not exist. An error undoes all changes.
-    fn change<R>(
+    fn change_group<R>(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
@@ -115,8 +115,8 @@ impl Groups {
         (decision, result.expect("the rule runs once"))
     }
 
-    /// The non-generic body of [`change`](Self::change), which is compiled only once. `action` returns true
-    /// if it succeeds.
+    /// The non-generic body of [`change_group`](Self::change_group), which is compiled only once. `action`
+    /// returns true if it succeeds.
     fn run_action(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -155,7 +155,7 @@ impl Groups {
     }
 
     /// Runs `action` on a group, if it exists.
-    fn on_group(
+    fn change_existing_group(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
@@ -168,7 +168,7 @@ impl Groups {
             action(group, context);
             Ok(())
         };
-        self.change(ctx, id, action).0
+        self.change_group(ctx, id, action).0
     }
 
     /// Applies a change of the metadata. If topics were deleted, all groups drop their offsets and share
@@ -207,7 +207,7 @@ impl Groups {
         } else if matches!(timer, Timer::MissingTombstones(_)) {
             return self.write_missing_tombstones(ctx, id);
         }
-        self.on_group(ctx, id, |group, context| match (timer, &mut group.members) {
+        self.change_existing_group(ctx, id, |group, context| match (timer, &mut group.members) {
             (Timer::Classic(_, timer), GroupMembership::Classic(group)) => group.on_timer(context, timer),
             (Timer::Modern(_, timer), GroupMembership::Consumer(_)) => {
                 group.on_consumer_timer(context, timer)
@@ -339,10 +339,14 @@ impl Coordinator for Groups {
             Command::Consumer(ConsumerCommand::Heartbeat(ConsumerHeartbeat { member, .. })) => {
                 (&member.group_id, &member.member_id, member.instance_id.as_ref())
             }
-            Command::Share(ShareCommand::Heartbeat(it)) => (&it.member.group_id, &it.member.member_id, None),
-            Command::Streams(StreamsCommand::Heartbeat(it)) => {
-                (&it.member.group_id, &it.member.member_id, it.member.instance_id.as_ref())
+            Command::Share(ShareCommand::Heartbeat(heartbeat)) => {
+                (&heartbeat.member.group_id, &heartbeat.member.member_id, None)
             }
+            Command::Streams(StreamsCommand::Heartbeat(heartbeat)) => (
+                &heartbeat.member.group_id,
+                &heartbeat.member.member_id,
+                heartbeat.member.instance_id.as_ref(),
+            ),
             Command::Due(Timer::Modern(group, ModernTimer::Session(id) | ModernTimer::Rebalance(id))) => {
                 (group, id, None)
             }
@@ -410,7 +414,7 @@ impl Coordinator for Groups {
     fn lead(&mut self, ctx: &mut Ctx<'_>) -> GroupDecision {
         let mut context = self.shared.begin_decision(ctx);
         for id in self.missing_tombstones.keys() {
-            context.timers.set(Timer::MissingTombstones(id.clone()), context.after(0));
+            context.timers.set(Timer::MissingTombstones(id.clone()), context.deadline_in(0));
         }
         // Sort the groups, so that simulations are deterministic.
         let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();

@@ -181,7 +181,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// Applies a record and adds it to the decision.
-    pub(crate) fn put(&mut self, context: &mut DecisionContext<'_, '_>, record: ModernRecord<K>) {
+    pub(crate) fn write_record(&mut self, context: &mut DecisionContext<'_, '_>, record: ModernRecord<K>) {
         let former = self.apply(record.clone());
         context.register_undo(Undo::Apply(K::record(self.id.clone(), former)));
         context.records.push(K::record(self.id.clone(), record));
@@ -209,8 +209,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             ModernRecord::Current(id, current) => {
                 let former = replace(&mut self.current_assignments, &id, current.clone());
                 // Remove the former partitions from the index (`false`), and add the new ones (`true`).
-                former.iter().for_each(|former| self.index_owners(&id, former, false));
-                current.iter().for_each(|current| self.index_owners(&id, current, true));
+                former.iter().for_each(|former| self.index_holders(&id, former, false));
+                current.iter().for_each(|current| self.index_holders(&id, current, true));
                 ModernRecord::Current(id, former)
             }
             ModernRecord::Specific(specific) => {
@@ -230,7 +230,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// Adds the member to the owners of its partitions, or removes it if `is_added` is false.
-    fn index_owners(&mut self, id: &Arc<str>, current: &CurrentAssignment<K>, is_added: bool) {
+    fn index_holders(&mut self, id: &Arc<str>, current: &CurrentAssignment<K>, is_added: bool) {
         for item in current.assigned.keys().chain(current.revoking.keys()) {
             let holders = self.holders.entry(item.clone()).or_default();
             holders.retain(|holder| holder != id);
@@ -244,7 +244,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
 
     /// Returns the ids of all members. All three maps are consulted, because a corrupt log may lack some of a
     /// member's records.
-    fn ids(&self) -> BTreeSet<&Arc<str>> {
+    fn member_ids(&self) -> BTreeSet<&Arc<str>> {
         self.member_metadata
             .keys()
             .chain(self.targets.keys())
@@ -267,7 +267,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
                 .into_iter()
                 .map(|[record, _]| ModernRecord::Specific(record)),
         );
-        for id in self.ids() {
+        for id in self.member_ids() {
             records.push(ModernRecord::Member(id.clone(), self.member_metadata.get(id).cloned()));
             records.push(ModernRecord::Target(id.clone(), self.targets.get(id).cloned()));
             records.push(ModernRecord::Current(id.clone(), self.current_assignments.get(id).cloned()));
@@ -279,7 +279,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
 
     /// Returns the tombstones that delete the group, with that of the group epoch last.
     pub(crate) fn tombstones(&self) -> Vec<Record> {
-        let members = self.ids().into_iter().flat_map(Self::member_tombstones);
+        let members = self.member_ids().into_iter().flat_map(Self::member_tombstones);
         let specific = K::specific_records(&self.type_state)
             .into_iter()
             .map(|[_, tombstone]| ModernRecord::Specific(tombstone));

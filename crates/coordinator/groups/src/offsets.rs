@@ -100,7 +100,7 @@ impl OffsetTable {
     }
 
     /// Returns all partitions with a committed offset, or with one in an open transaction.
-    pub(crate) fn stored(&self) -> BTreeSet<(Arc<str>, i32)> {
+    pub(crate) fn stored_partitions(&self) -> BTreeSet<(Arc<str>, i32)> {
         let committed = self.iter().map(|(topic, partition, _)| (topic.clone(), partition));
         committed.chain(self.unstable.keys().cloned()).collect_tree()
     }
@@ -111,7 +111,7 @@ impl OffsetTable {
     }
 
     /// Returns the partitions of a topic that have a committed offset, or one in an open transaction.
-    pub(crate) fn of_topic(&self, topic: &Arc<str>, id: TopicId) -> BTreeSet<i32> {
+    pub(crate) fn partitions_of_topic(&self, topic: &Arc<str>, id: TopicId) -> BTreeSet<i32> {
         let committed = self.topics.get(topic).into_iter().flatten();
         let committed =
             committed.filter(|(_, value)| is_of_topic(value.topic_id, id)).map(|(index, _)| *index);
@@ -122,29 +122,31 @@ impl OffsetTable {
     /// Returns the requested offsets in the order of the request. A partition without an offset gets -1 and
     /// no error.
     pub(crate) fn fetch(&self, topics: &[FetchTopic], require_stable: bool) -> Vec<FetchedTopic> {
-        let of_topic = |topic: &FetchTopic| FetchedTopic {
+        let fetch_topic = |topic: &FetchTopic| FetchedTopic {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
             partitions: topic
                 .partitions
                 .iter()
-                .map(|partition| self.fetch_one(&topic.name, topic.topic_id, *partition, require_stable))
+                .map(|partition| {
+                    self.fetch_partition(&topic.name, topic.topic_id, *partition, require_stable)
+                })
                 .collect(),
         };
-        topics.iter().map(of_topic).collect()
+        topics.iter().map(fetch_topic).collect()
     }
 
     /// Returns all offsets of the group.
     pub(crate) fn fetch_all(&self, require_stable: bool) -> Vec<FetchedTopic> {
-        let of_topic = |(name, partitions): (&Arc<str>, &BTreeMap<i32, CommittedOffset>)| FetchedTopic {
+        let fetch_topic = |(name, partitions): (&Arc<str>, &BTreeMap<i32, CommittedOffset>)| FetchedTopic {
             name: name.clone(),
             topic_id: TopicId::ZERO,
             partitions: partitions
                 .keys()
-                .map(|partition| self.fetch_one(name, TopicId::ZERO, *partition, require_stable))
+                .map(|partition| self.fetch_partition(name, TopicId::ZERO, *partition, require_stable))
                 .collect(),
         };
-        self.topics.iter().map(of_topic).collect()
+        self.topics.iter().map(fetch_topic).collect()
     }
 
     /// Returns the response to [`FetchBackupOffsets`](crate::FetchBackupOffsets).
@@ -157,7 +159,7 @@ impl OffsetTable {
         topics
     }
 
-    fn fetch_one(
+    fn fetch_partition(
         &self,
         topic: &Arc<str>,
         id: TopicId,

@@ -59,10 +59,10 @@ ottla_state_machine::core_requests! { Groups;
         |it| Command::Offsets(OffsetsCommand::TxnCommit(it));
     EndTransaction => GroupResponse::Done(ErrorCode), |it| Command::Offsets(OffsetsCommand::EndTransaction(it));
     OffsetFetch => GroupResponse::OffsetFetch(OffsetFetchResult), |it| Command::Offsets(OffsetsCommand::Fetch(it));
-    FetchBackupOffsets => GroupResponse::OffsetFetch(OffsetFetchResult), |it| Command::Offsets(OffsetsCommand::Positions(it));
+    FetchBackupOffsets => GroupResponse::OffsetFetch(OffsetFetchResult), |it| Command::Offsets(OffsetsCommand::FetchForBackup(it));
     OffsetDelete => GroupResponse::OffsetDelete(OffsetDeleteResult), |it| Command::Offsets(OffsetsCommand::Delete(it));
-    CommitMirroredOffsets => GroupResponse::OffsetCommit(OffsetCommitResult), |it| Command::Offsets(OffsetsCommand::Copy(it));
-    CapMirroredOffsets => GroupResponse::Done(ErrorCode), |it| Command::Offsets(OffsetsCommand::Lower(it));
+    CommitMirroredOffsets => GroupResponse::OffsetCommit(OffsetCommitResult), |it| Command::Offsets(OffsetsCommand::CommitMirrored(it));
+    CapMirroredOffsets => GroupResponse::Done(ErrorCode), |it| Command::Offsets(OffsetsCommand::CapMirrored(it));
     ListGroups => GroupResponse::List(Vec<ListedGroup>), |it| Command::List(it);
     DeleteGroup => GroupResponse::Done(ErrorCode), |it| Command::Delete(it);
 }

@@ -63,7 +63,7 @@ impl ShareGroupState {
     }
 
     /// Returns the hash of the topics of all members.
-    fn hash(&self, context: &mut DecisionContext<'_, '_>) -> i64 {
+    fn subscribed_topics_hash(&self, context: &mut DecisionContext<'_, '_>) -> i64 {
         let image = context.cluster.image.clone();
         context.cluster.hash(self.existing_topics(&image).into_iter().map(|topic| &topic.name))
     }
@@ -126,7 +126,7 @@ impl GroupTypeRules for Share {
     fn reset_cached_state(_: &mut ShareGroupState) {}
 
     fn clean_up(group: &mut ShareGroup, context: &mut DecisionContext<'_, '_>, _: &[Arc<str>]) -> i64 {
-        group.type_state.hash(context)
+        group.type_state.subscribed_topics_hash(context)
     }
 
     fn assignor(group: &ShareGroup, context: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {

@@ -53,7 +53,7 @@ impl StreamsGroup {
     }
 
     pub(crate) fn on_timer(&mut self, context: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
-        if let Some((ids, reason)) = self.overdue(context, timer) {
+        if let Some((ids, reason)) = self.overdue_members(context, timer) {
             self.remove(context, &ids, reason);
         } else if *timer == ModernTimer::InitialDelay && self.type_state.configured.is_some() {
             self.assign(context);

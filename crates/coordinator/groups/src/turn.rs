@@ -96,7 +96,7 @@ impl DecisionContext<'_, '_> {
     }
 
     /// Returns the monotonic time `ms` milliseconds from now. Negative values count as 0.
-    pub(crate) fn after(&self, ms: i64) -> Millis {
+    pub(crate) fn deadline_in(&self, ms: i64) -> Millis {
         self.ctx.now.plus(ms.max(0))
     }
 
@@ -120,7 +120,7 @@ impl DecisionContext<'_, '_> {
 
     /// Schedules the next expiry check in at most `in_ms`, but not before the minimum check interval.
     pub(crate) fn check_expiry_within(&mut self, group: &Arc<str>, in_ms: i64) {
-        let at = self.after(in_ms.max(self.config.offsets_retention_check_interval_ms));
+        let at = self.deadline_in(in_ms.max(self.config.offsets_retention_check_interval_ms));
         let timer = Timer::Expiry(group.clone());
         if self.timers.get(&timer).is_none_or(|set| set > at) {
             self.timers.set(timer, at);

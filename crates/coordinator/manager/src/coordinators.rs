@@ -161,11 +161,14 @@ impl<C: HostedCoordinator> Coordinators<C> {
     /// Returns the number of partitions in a state.
     #[must_use]
     pub fn partitions_in(&self, state: ShardState) -> usize {
-        self.unstalled().iter().filter(|shard| shard.with_shard(|shard| shard.state()) == state).count()
+        self.unstalled_shards()
+            .iter()
+            .filter(|shard| shard.with_shard(|shard| shard.state()) == state)
+            .count()
     }
 
     /// Returns the shards, except those whose lock is held while their disk is stalled.
-    fn unstalled(&self) -> Vec<Arc<Driver<C>>> {
+    fn unstalled_shards(&self) -> Vec<Arc<Driver<C>>> {
         let mut shards = self.shards.read().all();
         shards.retain(|shard| !shard.is_stuck(DiskState::Stalled));
         shards
@@ -256,27 +259,27 @@ impl<C: HostedCoordinator> Coordinators<C> {
         shards.partitions = topic.map_or(self.initial_partitions, |topic| topic.partition_count());
         // If the topic was deleted and recreated, the state that the shards have loaded is no longer valid.
         let id = topic.map(|topic| topic.id);
-        let same = std::mem::replace(&mut shards.topic, id) == id;
+        let is_same_topic = std::mem::replace(&mut shards.topic, id) == id;
         shards.led.retain(|index, shard| {
             let epoch = leader_epochs.get(index);
             // `continue_in` also moves the shard to the partition's leader epoch, if it can keep its state.
-            let stays =
-                same && epoch.is_some_and(|epoch| shard.with_shard(|shard| shard.continue_in(*epoch)));
+            let stays = is_same_topic
+                && epoch.is_some_and(|epoch| shard.with_shard(|shard| shard.continue_in(*epoch)));
             if !stays {
                 shard.close(ErrorCode::NOT_COORDINATOR);
             }
             stays
         });
-        let mut new = Vec::new();
+        let mut new_shards = Vec::new();
         for (index, epoch) in leader_epochs {
             shards.led.entry(index).or_insert_with(|| {
                 let shard = Arc::new(Driver::new(index, epoch, self.shared.clone()));
-                new.push(shard.clone());
+                new_shards.push(shard.clone());
                 shard
             });
         }
         drop(shards);
-        new.into_iter().for_each(|shard| self.open(shard, image));
+        new_shards.into_iter().for_each(|shard| self.open(shard, image));
     }
 
     /// Loads a shard, immediately if its partition is empty and otherwise in a background task.
@@ -320,7 +323,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
     /// Runs the expired timers of all shards.
     pub(crate) fn on_deadline(&self) {
         let now = self.now();
-        for shard in self.unstalled() {
+        for shard in self.unstalled_shards() {
             if shard.deadline().is_some_and(|at| at <= now) {
                 shard.on_deadline();
             }

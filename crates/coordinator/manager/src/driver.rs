@@ -167,11 +167,11 @@ impl<C: HostedCoordinator> Driver<C> {
     /// Starts serving requests with a loaded core. Does nothing if leadership was lost during the load.
     pub(crate) fn lead(self: &Arc<Self>, core: C) {
         let state = &mut *self.lock();
-        // `kept` are the events, such as metadata changes, that arrived while the shard was loading.
-        if let Some((decision, kept)) = self.shared.with_ctx(|ctx| state.shard.lead(ctx, core)) {
+        // `queued_events` are the events, such as metadata changes, that arrived while the shard was loading.
+        if let Some((decision, queued_events)) = self.shared.with_ctx(|ctx| state.shard.lead(ctx, core)) {
             state.recount(self.shared.clock.ticks());
             self.carry_out(state, decision, None);
-            self.notify_all(state, kept);
+            self.notify_all(state, queued_events);
         }
     }
 
@@ -398,12 +398,12 @@ impl<C: HostedCoordinator> Driver<C> {
     async fn wait_until_replicated(&self) {
         while !self.with_shard(|shard| shard.is_closed()) {
             let epoch = self.with_shard(|shard| shard.epoch());
-            let is_settled = match self.shared.log.fully_replicated(self.partition, epoch) {
+            let is_replicated = match self.shared.log.fully_replicated(self.partition, epoch) {
                 // A future means that replication is still in progress. `Ok(None)` means that it is complete.
-                Ok(Some(settled)) => settled.await.is_ok(),
-                settled => settled.is_ok(),
+                Ok(Some(replication)) => replication.await.is_ok(),
+                replication => replication.is_ok(),
             };
-            if is_settled {
+            if is_replicated {
                 return;
             }
             tokio::time::sleep(RETRY_PAUSE).await;

@@ -43,8 +43,8 @@ async fn load_when_replicated<C: HostedCoordinator>(
     mut core: C,
 ) -> Result<(), ErrorCode> {
     let epoch = driver.with_shard(|shard| shard.epoch());
-    if let Some(settled) = driver.shared.log.fully_replicated(driver.partition, epoch)? {
-        settled.await?;
+    if let Some(replication) = driver.shared.log.fully_replicated(driver.partition, epoch)? {
+        replication.await?;
     }
     let driver = driver.clone();
     let read = move || {

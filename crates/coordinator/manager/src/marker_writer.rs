@@ -58,7 +58,7 @@ impl MarkerWriter {
                 .topics
                 .iter()
                 .flat_map(|topic| topic.partition_indexes.iter().map(|index| (topic.name.as_str(), *index)));
-            partitions.map(|(topic, index)| self.write_one(topic, index, marker)).collect()
+            partitions.map(|(topic, index)| self.write_to_partition(topic, index, marker)).collect()
         };
         let written: Vec<Vec<PendingMarker>> = request.markers.iter().map(write).collect();
         async move {
@@ -70,7 +70,7 @@ impl MarkerWriter {
                     let error = timeout_at(deadline, partition.error()).await;
                     errors.push(error.unwrap_or(ErrorCode::REQUEST_TIMED_OUT));
                 }
-                markers.push(result(marker, errors));
+                markers.push(marker_result(marker, errors));
             }
             WriteTxnMarkersResponse::default().with_markers(markers)
         }
@@ -81,14 +81,19 @@ impl MarkerWriter {
     pub fn refusal(request: WriteTxnMarkersRequest, error: ErrorCode) -> WriteTxnMarkersResponse {
         let refused = request.markers.into_iter().map(|marker| {
             let partitions = marker.topics.iter().map(|topic| topic.partition_indexes.len()).sum();
-            result(marker, vec![error; partitions])
+            marker_result(marker, vec![error; partitions])
         });
         WriteTxnMarkersResponse::default().with_markers(refused.collect())
     }
 
     /// Starts writing the marker to one partition, through the group coordinator if it belongs to
     /// `__consumer_offsets`.
-    fn write_one(&self, topic: &str, partition: i32, requested: &WritableTxnMarker) -> PendingMarker {
+    fn write_to_partition(
+        &self,
+        topic: &str,
+        partition: i32,
+        requested: &WritableTxnMarker,
+    ) -> PendingMarker {
         let producer = (requested.producer_id.0, requested.producer_epoch);
         let marker = Marker {
             commit: requested.transaction_result,
@@ -138,7 +143,7 @@ impl PendingMarker {
 }
 
 /// Builds the response entry for a marker. `errors` is in the order of the marker's partitions.
-fn result(marker: WritableTxnMarker, errors: Vec<ErrorCode>) -> WritableTxnMarkerResult {
+fn marker_result(marker: WritableTxnMarker, errors: Vec<ErrorCode>) -> WritableTxnMarkerResult {
     let mut errors = errors.into_iter();
     let topics = marker.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.iter().zip(&mut errors).map(|(index, error)| {

@@ -59,7 +59,7 @@ async fn run(inbox: Arc<Inbox>, brokers: Arc<dyn Brokers>, clock: Arc<dyn Clock>
     let mut in_flight: FuturesUnordered<BoxFuture<'static, MarkerResponse>> = FuturesUnordered::new();
     loop {
         let retry_in = queue.deadline().map(|at| at.since(clock.ticks()).max(0).unsigned_abs());
-        let next = tokio::select! {
+        let actions = tokio::select! {
             () = inbox.has_arrived.notified() => {
                 let arrived = std::mem::take(&mut *inbox.arrived.lock());
                 send(&mut queue, clock.ticks(), arrived)
@@ -80,12 +80,12 @@ async fn run(inbox: Arc<Inbox>, brokers: Arc<dyn Brokers>, clock: Arc<dyn Clock>
                 send(&mut queue, clock.ticks(), due)
             }
         };
-        next.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        for (shard, report) in next.reports {
+        actions.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for (shard, report) in actions.reports {
             shard.notify(report);
         }
         in_flight.extend(
-            next.requests.into_iter().map(|(broker, markers)| send_request(&*brokers, broker, markers)),
+            actions.requests.into_iter().map(|(broker, markers)| send_request(&*brokers, broker, markers)),
         );
     }
 }

@@ -142,7 +142,8 @@ impl ShareStateClient {
                 Some(broker) => {
                     let result = Q::outbox(&self.outboxes).send(broker, request.clone());
                     // Boxing keeps the future small for local requests.
-                    match select(result, self.moved_or_late(&key, broker, deadline).boxed()).await {
+                    match select(result, self.wait_for_move_or_deadline(&key, broker, deadline).boxed()).await
+                    {
                         Either::Left((Ok(result), _)) => result,
                         // The queue was full, the broker did not respond, the coordinator has moved, or the
                         // deadline has passed.
@@ -174,7 +175,7 @@ impl ShareStateClient {
     }
 
     /// Waits until the coordinator of a key has moved away from `broker`, or until the deadline.
-    async fn moved_or_late(&self, key: &str, broker: NodeId, deadline: Instant) {
+    async fn wait_for_move_or_deadline(&self, key: &str, broker: NodeId, deadline: Instant) {
         while timeout_at(deadline, self.new_image.notified()).await.is_ok() {
             if self.coordinator(key) != Some(broker) {
                 return;

@@ -56,11 +56,11 @@ impl HostedCoordinator for Transactions {
     }
 
     fn is_fatal_error(response: &Response) -> bool {
-        let is_final =
+        let is_fatal =
             |error: &ErrorCode| ![ErrorCode::NONE, ErrorCode::CONCURRENT_TRANSACTIONS].contains(error);
         match response {
-            Response::Producer(producer) => is_final(&producer.error),
-            Response::Partitions(errors) => errors.iter().any(is_final),
+            Response::Producer(producer) => is_fatal(&producer.error),
+            Response::Partitions(errors) => errors.iter().any(is_fatal),
             Response::Described(_) | Response::Listed(_) => false,
         }
     }
@@ -204,8 +204,13 @@ fn errors_of(
         .flat_map(|topic| topic.results_by_partition.iter().map(|partition| (topic.name.as_str(), partition)))
         .map(|(topic, result)| ((topic, result.partition_index), result.partition_error_code))
         .collect();
-    let error = |one: &TopicPartition| results.get(&(&*one.topic, one.partition)).copied().map(ErrorCode);
-    Ok(partitions.iter().map(|one| error(one).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)).collect())
+    let error = |topic_partition: &TopicPartition| {
+        results.get(&(&*topic_partition.topic, topic_partition.partition)).copied().map(ErrorCode)
+    };
+    Ok(partitions
+        .iter()
+        .map(|topic_partition| error(topic_partition).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR))
+        .collect())
 }
 
 /// Translates an error code, because Produce reports a fenced producer by another code than the transaction

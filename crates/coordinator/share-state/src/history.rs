@@ -37,7 +37,7 @@ impl LeaderEpochHistory {
     /// Takes the most recent of a log's epochs, which must be in ascending order. A read needs all epochs
     /// since the state was last written.
     #[must_use]
-    pub fn of(epochs: &[(LeaderEpoch, Offset)]) -> Self {
+    pub fn from_epochs(epochs: &[(LeaderEpoch, Offset)]) -> Self {
         debug_assert!(epochs.is_sorted(), "the epochs ascend");
         Self(epochs[epochs.len().saturating_sub(MAX_EPOCHS)..].to_vec())
     }
@@ -52,15 +52,20 @@ impl LeaderEpochHistory {
 
     /// Returns the history for an offset reset, where only the log's current epoch is known, but not its
     /// start offset.
-    pub(crate) fn up_to(epoch: LeaderEpoch) -> Self {
+    pub(crate) fn for_offset_reset(epoch: LeaderEpoch) -> Self {
         Self(vec![(epoch, Offset::MAX)])
     }
 
     /// Reads the history from tagged fields. A malformed one counts as unknown.
     #[must_use]
     pub fn from_fields(fields: &BTreeMap<i32, Bytes>) -> Self {
-        let fits = |it: &&Bytes| it.len() <= MAX_EPOCHS * ENTRY_BYTES && it.len().is_multiple_of(ENTRY_BYTES);
-        let entries = fields.get(&HISTORY_TAG).filter(fits).into_iter().flat_map(|it| it.chunks(ENTRY_BYTES));
+        let has_valid_length =
+            |it: &&Bytes| it.len() <= MAX_EPOCHS * ENTRY_BYTES && it.len().is_multiple_of(ENTRY_BYTES);
+        let entries = fields
+            .get(&HISTORY_TAG)
+            .filter(has_valid_length)
+            .into_iter()
+            .flat_map(|it| it.chunks(ENTRY_BYTES));
         let epochs: Vec<_> = entries.map(|mut entry| (entry.get_i32(), entry.get_i64())).collect();
         let is_valid = epochs.is_sorted() && epochs.iter().all(|(_, start)| *start >= 0);
         if is_valid { Self(epochs) } else { Self::default() }
@@ -83,8 +88,8 @@ impl LeaderEpochHistory {
     /// The history of an offset reset is always replaced, even by an older one from a deposed leader. The
     /// delivery outcomes in that write refer to the deposed leader's log, so later comparisons need the
     /// epochs of that log.
-    pub(crate) fn after(&self, written: Self) -> Self {
-        // This is the form of history that `up_to` creates for an offset reset.
+    pub(crate) fn after_write(&self, written: Self) -> Self {
+        // This is the form of history that `for_offset_reset` creates for an offset reset.
         let is_reset = matches!(self.0[..], [(_, Offset::MAX)]);
         if written.is_older_than(self) && !is_reset { self.clone() } else { written.recent() }
     }
@@ -122,7 +127,8 @@ mod tests {
     #[test]
     fn finds_the_fork_when_a_later_leader_has_another_log() {
         let fork = |later: &[_]| {
-            LeaderEpochHistory::of(&[(2, 10), (4, 50)]).divergence_offset(&LeaderEpochHistory::of(later))
+            LeaderEpochHistory::from_epochs(&[(2, 10), (4, 50)])
+                .divergence_offset(&LeaderEpochHistory::from_epochs(later))
         };
         assert_eq!(fork(&[(2, 10), (4, 50), (5, 70), (6, 90)]), Some(70));
         assert_eq!(fork(&[(2, 10), (5, 30)]), Some(30));
@@ -136,7 +142,8 @@ mod tests {
 
     #[test]
     fn reads_an_unknown_log_when_the_field_is_malformed() {
-        let longest = LeaderEpochHistory::of(&(0..).zip(0..).take(MAX_EPOCHS + 12).collect::<Vec<_>>());
+        let longest =
+            LeaderEpochHistory::from_epochs(&(0..).zip(0..).take(MAX_EPOCHS + 12).collect::<Vec<_>>());
         assert_eq!(
             (longest.0[0], &LeaderEpochHistory::from_fields(&longest.to_fields())),
             ((12, 12), &longest)

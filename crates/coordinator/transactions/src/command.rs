@@ -153,7 +153,7 @@ impl ProducerResult {
     }
 
     /// Returns the producer that the client continues with.
-    pub(crate) fn of(transaction: &Transaction) -> Self {
+    pub(crate) fn from_transaction(transaction: &Transaction) -> Self {
         let (producer_id, producer_epoch) = transaction.next_producer();
         Self { error: ErrorCode::NONE, producer_id, producer_epoch }
     }

@@ -39,25 +39,25 @@ impl Transaction {
         ids: &ProducerIds,
         wall_ms: i64,
     ) -> Result<Option<Self>, ErrorCode> {
-        let has_epochs = bumps_epoch(client_version);
+        let has_epoch_bumps = bumps_epoch(client_version);
         // Without epoch bumps, any request with the current epoch may be a retry.
-        let is_retry = if !has_epochs {
-            self.check(producer)?;
+        let is_retry = if !has_epoch_bumps {
+            self.check_producer(producer)?;
             true
         } else if !self.state.is_prepared() {
             self.check_end(producer)?
         } else {
             false
         };
-        let next_id = || if has_epochs { self.next_id(ids) } else { Ok(NO_PRODUCER_ID) };
+        let next_id = || if has_epoch_bumps { self.next_id(ids) } else { Ok(NO_PRODUCER_ID) };
         // The unchanged state, which is written again for clients before version 2 (see above).
-        let confirmation = || (!has_epochs).then(|| self.clone());
+        let confirmation = || (!has_epoch_bumps).then(|| self.clone());
         match self.state {
             State::Ongoing => Ok(Some(self.prepare(commit, client_version, next_id()?, wall_ms))),
             State::PrepareCommit | State::PrepareAbort => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
             // With `transaction.version` 2, clients also send an abort when they do not know whether a
             // transaction has begun.
-            _ if has_epochs && !is_retry && !commit => {
+            _ if has_epoch_bumps && !is_retry && !commit => {
                 Ok(Some(self.prepare(false, client_version, next_id()?, wall_ms)))
             }
             State::CompleteCommit if is_retry && commit => Ok(confirmation()),
@@ -65,7 +65,7 @@ impl Transaction {
             // The client commits with the previous epoch, but the coordinator has aborted the transaction,
             // for example after a timeout. Kafka Streams recovers from `PRODUCER_FENCED`, but not from the
             // error that Kafka returns here.
-            State::CompleteAbort if has_epochs && is_retry => Err(ErrorCode::PRODUCER_FENCED),
+            State::CompleteAbort if has_epoch_bumps && is_retry => Err(ErrorCode::PRODUCER_FENCED),
             _ => Err(ErrorCode::INVALID_TXN_STATE),
         }
     }
@@ -77,17 +77,17 @@ impl Transaction {
     /// so the previous epoch belongs to a fenced producer, and the request is refused. Kafka 4.4 would
     /// instead respond with the epoch of the producer that has replaced it.
     fn check_end(&self, producer: &Producer) -> Result<bool, ErrorCode> {
-        let is_same = producer.producer_epoch == self.producer_epoch;
-        let has_next_epoch = producer.producer_epoch.checked_add(1) == Some(self.producer_epoch);
-        let has_next_id = producer.producer_id == self.previous_producer_id
+        let has_current_epoch = producer.producer_epoch == self.producer_epoch;
+        let has_previous_epoch = producer.producer_epoch.checked_add(1) == Some(self.producer_epoch);
+        let has_previous_id = producer.producer_id == self.previous_producer_id
             && producer.producer_epoch == LAST_EPOCH
             && self.producer_epoch == 0;
-        let is_retry = bumps_epoch(self.client_version) && (has_next_epoch || has_next_id);
+        let is_retry = bumps_epoch(self.client_version) && (has_previous_epoch || has_previous_id);
         let is_current = match self.state {
-            State::CompleteCommit | State::CompleteAbort => is_same || is_retry,
-            _ => is_same,
+            State::CompleteCommit | State::CompleteAbort => has_current_epoch || is_retry,
+            _ => has_current_epoch,
         };
-        if producer.producer_id != self.producer_id && !has_next_id {
+        if producer.producer_id != self.producer_id && !has_previous_id {
             Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
         } else if !is_current {
             Err(ErrorCode::PRODUCER_FENCED)

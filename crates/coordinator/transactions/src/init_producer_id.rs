@@ -30,8 +30,8 @@ impl Transaction {
             State::Ongoing => self.abort_and_fence(ids, version, wall_ms),
             State::Empty | State::CompleteCommit | State::CompleteAbort => {
                 let expected = init.expected.map(|(_, epoch)| epoch);
-                let (producer, last) = self.bump_epoch(expected, ids)?;
-                Ok(self.renew(producer, last, init.timeout_ms, wall_ms))
+                let (producer, last_epoch) = self.bump_epoch(expected, ids)?;
+                Ok(self.renew(producer, last_epoch, init.timeout_ms, wall_ms))
             }
         }
     }
@@ -60,10 +60,10 @@ impl Transaction {
                 if is_retry { Ok(same) } else { Err(ErrorCode::PRODUCER_FENCED) }
             }
             _ => {
-                let last = if expected.is_some() { current } else { NO_EPOCH };
+                let last_epoch = if expected.is_some() { current } else { NO_EPOCH };
                 let producer =
                     if self.is_exhausted() { (ids.take()?, 0) } else { (self.producer_id, current + 1) };
-                Ok((producer, last))
+                Ok((producer, last_epoch))
             }
         }
     }

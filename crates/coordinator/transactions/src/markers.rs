@@ -142,13 +142,15 @@ impl<S: Clone> MarkerQueue<S> {
                 by_leader.entry(leader(partition)).or_default().push(partition.clone());
             }
             for (leader, partitions) in by_leader {
-                let part = pending.with_partitions(partitions);
+                let leader_markers = pending.with_partitions(partitions);
                 match leader {
-                    None => self.report(part, &mut actions),
-                    Some(NO_LEADER) => self.postpone(now, part, |_| MarkerFailure::NoLeader, &mut actions),
+                    None => self.report(leader_markers, &mut actions),
+                    Some(NO_LEADER) => {
+                        self.postpone(now, leader_markers, |_| MarkerFailure::NoLeader, &mut actions)
+                    }
                     Some(leader) => match self.busy.get_mut(&leader) {
-                        Some(later) => later.push(part),
-                        None => actions.requests.entry(leader).or_default().push(part),
+                        Some(queued) => queued.push(leader_markers),
+                        None => actions.requests.entry(leader).or_default().push(leader_markers),
                     },
                 }
             }
@@ -168,11 +170,11 @@ impl<S: Clone> MarkerQueue<S> {
         result: Option<impl Fn(&Markers, &TopicPartition) -> Option<ErrorCode>>,
     ) -> MarkerActions<S> {
         let mut actions = MarkerActions::default();
-        let later = self.busy.remove(&broker).unwrap_or_default();
+        let queued = self.busy.remove(&broker).unwrap_or_default();
         let Some(result) = result else {
             // Another broker may lead the partitions by now, so also postpone the markers that were queued
             // for the next request.
-            for pending in sent.into_iter().chain(later) {
+            for pending in sent.into_iter().chain(queued) {
                 self.postpone(now, pending, |_| MarkerFailure::NoAnswer(broker), &mut actions);
             }
             return actions;
@@ -187,9 +189,9 @@ impl<S: Clone> MarkerQueue<S> {
             let refused = |partition: &TopicPartition| MarkerFailure::Refused(broker, error(partition));
             self.postpone(now, pending.with_partitions(missing), refused, &mut actions);
         }
-        if !later.is_empty() {
+        if !queued.is_empty() {
             self.busy.insert(broker, Vec::new());
-            actions.requests.insert(broker, later);
+            actions.requests.insert(broker, queued);
         }
         self.forget_warnings_when_empty();
         actions

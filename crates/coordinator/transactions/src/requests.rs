@@ -37,7 +37,7 @@ const UNTRUSTED_CLOCK_RECHECK_MS: i64 = 60_000;
 
 impl Transactions {
     /// Returns the transaction of an existing transactional id.
-    fn find(&self, id: &str) -> Result<&Transaction, ErrorCode> {
+    fn find_transaction(&self, id: &str) -> Result<&Transaction, ErrorCode> {
         let found = self.by_id.get(id).ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
         if id.is_empty() { Err(ErrorCode::INVALID_REQUEST) } else { found }
     }
@@ -63,16 +63,16 @@ impl Transactions {
             Ok(next) if next.state == State::Empty => {
                 let producer = next.producer_id;
                 let epoch = next.producer_epoch;
-                self.log_messages.push(format!(
+                self.log_lines.push(format!(
                     "Initialized transactionalId {id} with producerId {producer} and producer epoch {epoch}"
                 ));
-                ProducerResult::of(next)
+                ProducerResult::from_transaction(next)
             }
             // An ongoing transaction is aborted first, and the client retries.
             Ok(_) => ProducerResult::without_id(ErrorCode::CONCURRENT_TRANSACTIONS),
             Err(error) => ProducerResult::without_id(*error),
         };
-        let records = next.map(|next| self.change(ctx, id, next)).unwrap_or_default();
+        let records = next.map(|next| self.records_for_change(ctx, id, next)).unwrap_or_default();
         Decision::with(records, from, Response::Producer(response))
     }
 
@@ -89,7 +89,7 @@ impl Transactions {
     ) -> Decided {
         let id = producer.transactional_id.clone();
         let added = self
-            .find(&id)
+            .find_transaction(&id)
             .and_then(|transaction| transaction.add(&producer, &partitions, client_version, ctx.wall.0));
         if should_wait && added == Err(ErrorCode::CONCURRENT_TRANSACTIONS) {
             // The markers of the previous transaction are usually written soon, so the request waits for
@@ -102,7 +102,8 @@ impl Transactions {
         }
         let response = add_partitions_response(&added, partitions.len());
         // There is no record after an error, or after a retry that changes nothing (`Ok(None)`).
-        let records = added.ok().flatten().map(|next| self.change(ctx, &id, next)).unwrap_or_default();
+        let records =
+            added.ok().flatten().map(|next| self.records_for_change(ctx, &id, next)).unwrap_or_default();
         Decision::with(records, from, response)
     }
 
@@ -111,8 +112,8 @@ impl Transactions {
         producer: &Producer,
         partitions: &[TopicPartition],
     ) -> Vec<ErrorCode> {
-        let in_transaction = self.find(&producer.transactional_id).and_then(|transaction| {
-            transaction.check(producer)?;
+        let in_transaction = self.find_transaction(&producer.transactional_id).and_then(|transaction| {
+            transaction.check_producer(producer)?;
             let is_prepared = transaction.state.is_prepared();
             if is_prepared { Err(ErrorCode::CONCURRENT_TRANSACTIONS) } else { Ok(&transaction.partitions) }
         });
@@ -135,15 +136,15 @@ impl Transactions {
         client_version: i16,
     ) -> Decided {
         let id = &producer.transactional_id;
-        let ended = self.find(id).and_then(|transaction| {
+        let ended = self.find_transaction(id).and_then(|transaction| {
             let next = transaction.end(producer, commit, client_version, &self.producer_ids, ctx.wall.0)?;
-            let response = ProducerResult::of(next.as_ref().unwrap_or(transaction));
+            let response = ProducerResult::from_transaction(next.as_ref().unwrap_or(transaction));
             Ok((next, response))
         });
         let (next, response) = ended.unwrap_or_else(|error| (None, ProducerResult::without_id(error)));
         let response =
             if bumps_epoch(client_version) { response } else { ProducerResult::without_id(response.error) };
-        let records = next.map(|next| self.change(ctx, id, next)).unwrap_or_default();
+        let records = next.map(|next| self.records_for_change(ctx, id, next)).unwrap_or_default();
         Decision::with(records, from, Response::Producer(response))
     }
 
@@ -158,7 +159,7 @@ impl Transactions {
         let id = &producer.transactional_id;
         let current = self.by_id.get_mut(id);
         let current =
-            current.filter(|current| current.state.is_prepared() && current.check(producer).is_ok());
+            current.filter(|current| current.state.is_prepared() && current.check_producer(producer).is_ok());
         let Some(transaction) = current else { return Decision::nothing() };
         written.iter().for_each(|partition| {
             transaction.partitions.remove(partition);
@@ -181,9 +182,9 @@ impl Transactions {
             responses.push((waiting.token, add_partitions_response(&added, partitions.len())));
             next = added.ok().flatten().or(next);
         }
-        let mut records = self.change(ctx, id, completed);
+        let mut records = self.records_for_change(ctx, id, completed);
         if let Some(next) = next {
-            records.extend(self.change(ctx, id, next));
+            records.extend(self.records_for_change(ctx, id, next));
         }
         Decision { records, responses }
     }
@@ -192,7 +193,8 @@ impl Transactions {
     /// retry.
     fn stop_waiting(&mut self, ctx: &Ctx<'_>, id: &Arc<str>) -> Vec<(RequestToken, Response)> {
         let Some(waiting) = self.waiting.remove(id) else { return Vec::new() };
-        let (late, waiting): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|one| one.until <= ctx.now);
+        let (late, waiting): (Vec<_>, Vec<_>) =
+            waiting.into_iter().partition(|request| request.until <= ctx.now);
         if let Some(next) = waiting.first() {
             let until = next.until;
             self.waiting.insert(id.clone(), waiting);
@@ -200,7 +202,7 @@ impl Transactions {
         }
         let concurrent = Err(ErrorCode::CONCURRENT_TRANSACTIONS);
         late.iter()
-            .map(|one| (one.token, add_partitions_response(&concurrent, one.partitions.len())))
+            .map(|request| (request.token, add_partitions_response(&concurrent, request.partitions.len())))
             .collect()
     }
 
@@ -226,9 +228,9 @@ impl Transactions {
         let records = match transaction.state {
             State::Ongoing => match transaction.abort_and_fence(&self.producer_ids, self.version, wall_ms) {
                 Ok(next) => {
-                    self.log_messages
+                    self.log_lines
                         .push(format!("Aborting the transaction of transactionalId {id} due to timeout"));
-                    self.change(ctx, id, next)
+                    self.records_for_change(ctx, id, next)
                 }
                 // The producer needs a new id and none is available, so retry later.
                 Err(_) => {
@@ -249,7 +251,7 @@ impl Transactions {
 
     /// Returns the records of a change. A transaction without partitions needs no markers, so it is complete
     /// at once.
-    fn change(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, next: Transaction) -> Vec<Record> {
+    fn records_for_change(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, next: Transaction) -> Vec<Record> {
         let needs_no_markers = next.state.is_prepared() && next.partitions.is_empty();
         let completed = needs_no_markers.then(|| next.complete(ctx.wall.0));
         let last = completed.as_ref().unwrap_or(&next);

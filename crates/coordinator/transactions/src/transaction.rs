@@ -135,7 +135,7 @@ impl Transaction {
     }
 
     /// Checks that a request carries the current producer id and epoch.
-    pub(crate) fn check(&self, producer: &Producer) -> Result<(), ErrorCode> {
+    pub(crate) fn check_producer(&self, producer: &Producer) -> Result<(), ErrorCode> {
         if self.producer_id != producer.producer_id {
             Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
         } else if self.producer_epoch != producer.producer_epoch {
@@ -151,7 +151,7 @@ impl Transaction {
     }
 
     /// Returns a copy in a new state, with the fields that every transition updates.
-    fn change(&self, state: State, wall_ms: i64) -> Self {
+    fn with_state(&self, state: State, wall_ms: i64) -> Self {
         Self { previous_producer_id: self.producer_id, state, updated_ms: wall_ms, ..self.clone() }
     }
 
@@ -170,7 +170,7 @@ impl Transaction {
             timeout_ms,
             partitions: BTreeSet::new(),
             started_ms: -1,
-            ..self.change(State::Empty, wall_ms)
+            ..self.with_state(State::Empty, wall_ms)
         }
     }
 
@@ -192,12 +192,12 @@ impl Transaction {
         if self.state.is_prepared() {
             return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
         }
-        self.check(producer)?;
+        self.check_producer(producer)?;
         let is_ongoing = self.state == State::Ongoing;
         if is_ongoing && partitions.iter().all(|partition| self.partitions.contains(partition)) {
             return Ok((!bumps_epoch(client_version)).then(|| self.clone()));
         }
-        let mut next = Self { client_version, ..self.change(State::Ongoing, wall_ms) };
+        let mut next = Self { client_version, ..self.with_state(State::Ongoing, wall_ms) };
         next.partitions.extend(partitions.iter().cloned());
         if !is_ongoing {
             next.started_ms = wall_ms;
@@ -214,7 +214,7 @@ impl Transaction {
         wall_ms: i64,
     ) -> Self {
         let state = if commit { State::PrepareCommit } else { State::PrepareAbort };
-        let mut next = Self { client_version, next_producer_id, ..self.change(state, wall_ms) };
+        let mut next = Self { client_version, next_producer_id, ..self.with_state(state, wall_ms) };
         if bumps_epoch(client_version) {
             next.producer_epoch = self.producer_epoch.saturating_add(1);
             next.last_producer_epoch = self.producer_epoch;
@@ -252,7 +252,7 @@ impl Transaction {
     pub(crate) fn complete(&self, wall_ms: i64) -> Self {
         let state =
             if self.state == State::PrepareCommit { State::CompleteCommit } else { State::CompleteAbort };
-        let mut next = self.change(state, wall_ms);
+        let mut next = self.with_state(state, wall_ms);
         next.partitions.clear();
         (next.producer_id, next.producer_epoch) = self.next_producer();
         next.next_producer_id = NO_PRODUCER_ID;

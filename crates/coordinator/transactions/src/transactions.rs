@@ -93,7 +93,7 @@ pub struct Transactions {
     /// Markers of transactions that were prepared. The driver takes them when the record is durable.
     markers: Vec<Markers>,
     /// Log lines for operators. The driver takes them after every decision.
-    pub(crate) log_messages: Vec<String>,
+    pub(crate) log_lines: Vec<String>,
 }
 
 impl Transactions {
@@ -109,23 +109,27 @@ impl Transactions {
             timers: TimerQueue::default(),
             timeouts: HashMap::new(),
             markers: Vec::new(),
-            log_messages: Vec::new(),
+            log_lines: Vec::new(),
         }
     }
 
     /// Expires idle ids under memory pressure: up to an eighth of all ids, oldest first. Ids with an
     /// unfinished transaction are kept.
     fn expire_oldest(&mut self, ctx: &Ctx<'_>) -> TransactionDecision {
-        let is_idle = |it: &Transaction| {
-            matches!(it.state, State::Empty | State::CompleteCommit | State::CompleteAbort)
-                && ctx.earliest.0.saturating_sub(it.updated_ms) >= MIN_IDLE_MS
+        let is_idle = |transaction: &Transaction| {
+            matches!(transaction.state, State::Empty | State::CompleteCommit | State::CompleteAbort)
+                && ctx.earliest.0.saturating_sub(transaction.updated_ms) >= MIN_IDLE_MS
         };
-        let mut idle: Vec<_> =
-            self.by_id.iter().filter(|(_, it)| is_idle(it)).map(|(id, it)| (it.updated_ms, id)).collect();
+        let mut idle: Vec<_> = self
+            .by_id
+            .iter()
+            .filter(|(_, transaction)| is_idle(transaction))
+            .map(|(id, transaction)| (transaction.updated_ms, id))
+            .collect();
         idle.sort_unstable();
         idle.truncate(self.by_id.len().div_ceil(8).min(MAX_EXPIRED));
         if !idle.is_empty() {
-            self.log_messages
+            self.log_lines
                 .push(format!("Low on memory: expiring {} idle transactional ids early", idle.len()));
         }
         let records = idle.into_iter().map(|(_, id)| Record::Tombstone { transactional_id: id.clone() });
@@ -306,6 +310,6 @@ impl Coordinator for Transactions {
     }
 
     fn take_log_lines(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.log_messages)
+        std::mem::take(&mut self.log_lines)
     }
 }

@@ -105,9 +105,9 @@ pub struct Cursor {
     /// End of the local log.
     log_end: Offset,
     /// End of the local log at the time when the logs were compared.
-    first_end: Offset,
+    initial_log_end: Offset,
     /// Next offset that is needed from the source.
-    next: Offset,
+    next_offset: Offset,
     last_epoch: LeaderEpoch,
     last_timestamp: Option<Millis>,
     source_end: Offset,
@@ -146,11 +146,14 @@ impl Cursor {
         let last_epoch = local.last_epoch();
         let divergence =
             (fork < local.end).then_some(MirrorProblem::Diverged { fork, end: local.end, epoch: last_epoch });
-        let last = if fork > local.start { batch_at(fork - 1)? } else { None };
+        let last_common = if fork > local.start { batch_at(fork - 1)? } else { None };
         // The last batch before the fork can only be compared if the source still has its last offset.
-        let to_compare = last.filter(|last| (source.start..fork).contains(&last.last_offset()));
+        let to_compare =
+            last_common.filter(|last_common| (source.start..fork).contains(&last_common.last_offset()));
         // Equal logs have equal batch boundaries, so the fork cannot lie inside a local batch.
-        if last.is_some_and(|last| last.base_offset < fork && fork < last.next_offset()) {
+        if last_common
+            .is_some_and(|last_common| last_common.base_offset < fork && fork < last_common.next_offset())
+        {
             return Err(MirrorProblem::Differs(fork));
         }
         // Without a batch to compare first, a divergence is reported immediately.
@@ -162,10 +165,10 @@ impl Cursor {
         Ok(Self {
             params,
             log_end: local.end,
-            first_end: local.end,
-            next: local.end.max(source.start),
+            initial_log_end: local.end,
+            next_offset: local.end.max(source.start),
             last_epoch: if has_own_epoch { -1 } else { last_epoch },
-            last_timestamp: last.map(|last| Millis(last.max_timestamp)),
+            last_timestamp: last_common.map(|last_common| Millis(last_common.max_timestamp)),
             source_end: source.end,
             to_compare,
             divergence,
@@ -186,7 +189,7 @@ impl Cursor {
 
     /// Returns the offset for the next fetch.
     pub fn fetch_offset(&self) -> Offset {
-        self.to_compare.map_or(self.next, |last| last.last_offset())
+        self.to_compare.map_or(self.next_offset, |last| last.last_offset())
     }
 
     /// Returns the end that the local log must have.
@@ -216,10 +219,12 @@ impl Cursor {
             .map(|(_, time)| time)
             .max(progress.found_empty_at)
             .max(self.params.complete_at);
-        let is_late = self.params.tombstone_ms.is_some_and(|ms| since.is_none_or(|at| now.since(at) > ms));
-        let requested_offset = self.next;
+        let may_have_missed_tombstone =
+            self.params.tombstone_ms.is_some_and(|ms| since.is_none_or(|at| now.since(at) > ms));
+        let requested_offset = self.next_offset;
         let mut accepted = AcceptedBatches::default();
-        accepted.problem = self.read(records, is_late, &mut accepted.batches).err();
+        accepted.problem =
+            self.validate_batches(records, may_have_missed_tombstone, &mut accepted.batches).err();
         let first = accepted.batches.first().map(|batch| batch.header.base_offset);
         // An empty response below the source's end offset may only mean that its read from remote storage is
         // slow.
@@ -242,7 +247,7 @@ impl Cursor {
         // A new cursor that has appended nothing yet does not clear an earlier failure, because the batch
         // that caused it may arrive only with the next response.
         let may_fail_again = progress.problem.as_ref().is_some_and(MirrorProblem::is_failure)
-            && self.log_end == self.first_end
+            && self.log_end == self.initial_log_end
             && self.log_end < self.source_end;
         if self.to_compare.is_none() && !may_fail_again {
             progress.last_timestamp = self.last_timestamp;
@@ -250,13 +255,13 @@ impl Cursor {
         }
     }
 
-    /// Validates the fetched batches in order, and adds them to `batches` until one is rejected. If `is_late`
-    /// is true, the mirror may have missed a tombstone, so offsets that compaction has removed are an error
-    /// unless the operator has consented to skip them.
-    fn read(
+    /// Validates the fetched batches in order, and adds them to `batches` until one is rejected. If
+    /// `may_have_missed_tombstone` is true, the mirror may have missed a tombstone, so offsets that
+    /// compaction has removed are an error unless the operator has consented to skip them.
+    fn validate_batches(
         &mut self,
         records: &Bytes,
-        is_late: bool,
+        may_have_missed_tombstone: bool,
         batches: &mut Vec<Batch>,
     ) -> Result<(), MirrorProblem> {
         if records.get(MAGIC_AT).is_some_and(|magic| *magic < 2) {
@@ -268,24 +273,28 @@ impl Cursor {
                 checked.map_err(|error| MirrorProblem::Corrupt(self.fetch_offset(), error.to_string()))?;
             let header = &batch.header;
             if let Some(last) = self.to_compare.take()
-                && self.compare(&last, header)?
+                && self.compare_last_common_batch(&last, header)?
             {
                 continue;
             }
             if let Err(reason) = self.check_order(header, self.may_reset && batches.is_empty()) {
                 // The CRC covers neither offset nor epoch, so the previous batch may be the corrupt one.
-                let suspect = batches.pop().map_or(self.next, |previous| previous.header.base_offset);
+                let suspect = batches.pop().map_or(self.next_offset, |previous| previous.header.base_offset);
                 return Err(MirrorProblem::Corrupt(suspect, reason.to_owned()));
             }
             // Offsets are missing either before the batch or inside it.
-            let has_gap = header.base_offset > self.next || header.records_count <= header.last_offset_delta;
-            if is_late && has_gap && !self.params.may_skip(self.next + 1) {
-                return Err(MirrorProblem::Compacted { offset: self.next, source_end: self.source_end });
+            let has_gap =
+                header.base_offset > self.next_offset || header.records_count <= header.last_offset_delta;
+            if may_have_missed_tombstone && has_gap && !self.params.may_skip(self.next_offset + 1) {
+                return Err(MirrorProblem::Compacted {
+                    offset: self.next_offset,
+                    source_end: self.source_end,
+                });
             }
             if header.partition_leader_epoch >= self.params.leader_epoch {
                 return Err(MirrorProblem::NeedsEpoch(header.partition_leader_epoch));
             }
-            self.next = header.next_offset();
+            self.next_offset = header.next_offset();
             self.last_epoch = header.partition_leader_epoch;
             self.last_timestamp = Some(Millis(header.max_timestamp));
             batches.push(batch);
@@ -296,7 +305,11 @@ impl Cursor {
     /// Compares the last common batch with the first fetched one. Returns true if they are the same batch,
     /// and false if compaction has removed it from the source. Fails if they differ, or if the logs diverge
     /// after it.
-    fn compare(&mut self, ours: &BatchHeader, theirs: &BatchHeader) -> Result<bool, MirrorProblem> {
+    fn compare_last_common_batch(
+        &mut self,
+        ours: &BatchHeader,
+        theirs: &BatchHeader,
+    ) -> Result<bool, MirrorProblem> {
         let is_compacted = self.params.tombstone_ms.is_some();
         let position = |it: &BatchHeader| (it.last_offset(), it.partition_leader_epoch);
         // The CRCs of a compacted topic may differ for a harmless reason: compaction removes records or sets
@@ -316,13 +329,13 @@ impl Cursor {
     /// DeleteRecords has removed a part of it.
     fn check_order(&self, header: &BatchHeader, is_first: bool) -> Result<(), &'static str> {
         let base = header.base_offset;
-        let lowest = if is_first { 0 } else { self.next };
+        let lowest = if is_first { 0 } else { self.next_offset };
         // The source reads its high watermark before it reads the batches, so batches may lie beyond it. Only
         // a batch that follows a gap must not start above it.
-        let highest = self.next.max(self.source_end).min(MAX_OFFSET);
+        let highest = self.next_offset.max(self.source_end).min(MAX_OFFSET);
         if !(lowest..=highest).contains(&base)
             || header.last_offset_delta < 0
-            || header.last_offset() < self.next
+            || header.last_offset() < self.next_offset
         {
             Err("the offsets are out of order")
         } else if header.partition_leader_epoch < 0 {

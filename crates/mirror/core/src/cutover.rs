@@ -39,7 +39,7 @@ pub struct DrainCheck {
 
 impl DrainCheck {
     /// Evaluates the merged responses to `Describe`.
-    pub fn of(topics: &[MirroredTopic], responses: &Status) -> Self {
+    pub fn from_responses(topics: &[MirroredTopic], responses: &Status) -> Self {
         let mut check = Self::default();
         for mirrored in topics.iter().filter(|mirrored| mirrored.state == MirrorState::Stopping) {
             let name = mirrored.topic.name.to_string();
@@ -68,7 +68,7 @@ pub struct SealedTopics {
 
 impl SealedTopics {
     /// Evaluates the merged responses to `WriteCutoverMarkers`.
-    pub fn of(topics: &[MirroredTopic], responses: &Status) -> Self {
+    pub fn from_responses(topics: &[MirroredTopic], responses: &Status) -> Self {
         let mut sealed = Self::default();
         for mirrored in topics.iter().filter(|mirrored| mirrored.state == MirrorState::Stopping) {
             let Some((leaders, epoch)) = current_leaders(mirrored, responses) else { continue };

@@ -10,7 +10,7 @@ use ottla_types::{LeaderEpoch, NodeId, TopicId};
 
 /// Configs that are copied even if the topic only inherits them from the source's brokers, because a
 /// different default here would lose or reject records.
-const ALWAYS: &[&str] = &[
+const ALWAYS_COPIED: &[&str] = &[
     "cleanup.policy",
     "delete.retention.ms",
     "max.message.bytes",
@@ -46,7 +46,7 @@ impl CopiedConfigs {
     pub fn choose(settings: &Settings, entries: &[(&str, &str, bool)]) -> Result<Self, String> {
         let mut configs = Self::default();
         for &(key, text, is_own) in entries {
-            if settings.selects_config(key) && (is_own || ALWAYS.contains(&key)) {
+            if settings.selects_config(key) && (is_own || ALWAYS_COPIED.contains(&key)) {
                 match table::find(Scope::Topic, key).and_then(|known| outdated::topic_value(known, text)) {
                     Some(value) => drop(configs.values.insert(key.to_owned(), value.to_string())),
                     None => configs.skipped.push(key.to_owned()),

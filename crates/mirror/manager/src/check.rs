@@ -43,7 +43,7 @@ pub(crate) async fn check(name: &str, values: &Values, context: &MirrorContext) 
         status.topics.insert((*name).to_owned(), TopicStatus { partitions, ..TopicStatus::default() });
     }
     for names in names.chunks(MAX_TRIED) {
-        status.notes.extend(unreadable(&source_metadata, names).await?);
+        status.notes.extend(unreadable_topic_notes(&source_metadata, names).await?);
     }
     match source.acls().await {
         Ok(acls) => status
@@ -56,7 +56,10 @@ pub(crate) async fn check(name: &str, values: &Values, context: &MirrorContext) 
 
 /// Returns a note for each topic that the user may not read. Any broker checks the permission, even if it has
 /// no replica of the topic.
-async fn unreadable(source_metadata: &SourceMetadata, names: &[&str]) -> Result<Vec<Note>, String> {
+async fn unreadable_topic_notes(
+    source_metadata: &SourceMetadata,
+    names: &[&str],
+) -> Result<Vec<Note>, String> {
     let broker = source_metadata.brokers.first().ok_or("the source reports no running broker")?;
     // Fetch beyond the end of the log, so that the response has an error code but no records.
     let past_end = names.iter().map(|name| Position::new(TopicPartition::new(*name, 0), i64::MAX)).collect();

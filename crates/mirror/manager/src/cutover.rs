@@ -59,38 +59,38 @@ impl MirrorLink {
         let mut images = self.context.image.watch();
         loop {
             let configs = images.get().configs.clone();
-            let mut pause = RETRY;
+            let mut backoff = RETRY;
             let mut last_error = None;
             while self.topics().iter().any(|topic| topic.state == MirrorState::Stopping) {
                 // Run the steps, and log an error only if it differs from the previous one.
                 if self.is_coordinating_broker()
-                    && let Err(text) = Box::pin(self.finish_ready()).await
+                    && let Err(text) = Box::pin(self.finish_ready_topics()).await
                     && last_error.replace(text.clone()) != last_error
                 {
                     warn!("The cutover of the mirror {} is waiting: {text}", self.name);
                 }
-                sleep(pause.next_wait()).await;
+                sleep(backoff.next_wait()).await;
             }
             images.until(|image| !Arc::ptr_eq(&configs, &image.configs)).await;
         }
     }
 
     /// Makes those topics writable whose leaders are all ready.
-    async fn finish_ready(&self) -> Result<(), String> {
+    async fn finish_ready_topics(&self) -> Result<(), String> {
         let mut topics = self.topics();
         topics.retain(|topic| topic.state == MirrorState::Stopping);
         let mut outcome = Ok(());
         for topics in topics.chunks(MAX_TOPICS) {
-            outcome = outcome.and(self.finish_some(topics).await);
+            outcome = outcome.and(self.run_cutover_steps(topics).await);
         }
         outcome
     }
 
     /// Performs the steps once for these topics. Topics whose leaders are not ready remain stopping.
-    async fn finish_some(&self, topics: &[MirroredTopic]) -> Result<(), String> {
+    async fn run_cutover_steps(&self, topics: &[MirroredTopic]) -> Result<(), String> {
         // Step 1. `merge_other_brokers` sends the action to the other brokers, and merges their reports into
         // ours.
-        let DrainCheck { shortened, intact } = DrainCheck::of(
+        let DrainCheck { shortened, intact } = DrainCheck::from_responses(
             topics,
             &self.merge_other_brokers(self.partition_report(), Action::Describe).await,
         );
@@ -107,7 +107,7 @@ impl MirrorLink {
             self.merge_other_brokers(self.empty_report(), Action::WriteCutoverMarkers(intact.clone()));
         let (own, mut responses) = tokio::join!(self.write_cutover_markers(&intact), others);
         responses.merge(own);
-        let mut sealed = SealedTopics::of(topics, &responses);
+        let mut sealed = SealedTopics::from_responses(topics, &responses);
         // Step 3.
         for ends in std::mem::take(&mut sealed.ends).chunks(MAX_PARTITIONS) {
             let own = self.lower_offsets(ends).await;
@@ -151,7 +151,9 @@ impl MirrorLink {
         let pending_acks = block_in_place(|| {
             topics
                 .iter()
-                .flat_map(|topic| self.led_in(topic).into_iter().filter_map(|led| write_markers(topic, led)))
+                .flat_map(|topic| {
+                    self.led_partitions_of(topic).into_iter().filter_map(|led| write_markers(topic, led))
+                })
                 .collect()
         });
         self.await_durable(pending_acks).await
@@ -183,9 +185,11 @@ impl MirrorLink {
         let (partitions, pending_acks): (Vec<_>, Vec<_>) = pending_acks.into_iter().unzip();
         let codes = PendingAck::wait_all(pending_acks.as_flattened(), DURABILITY_TIMEOUT).await;
         let mut report = self.partition_report();
-        for (at, codes) in partitions.iter().zip(codes.chunks(2)) {
-            let topic = report.topics.get_mut(&*at.topic);
-            if let Some(Some(status)) = topic.and_then(|it| it.partitions.get_mut(at.partition as usize)) {
+        for (topic_partition, codes) in partitions.iter().zip(codes.chunks(2)) {
+            let topic = report.topics.get_mut(&*topic_partition.topic);
+            if let Some(Some(status)) =
+                topic.and_then(|it| it.partitions.get_mut(topic_partition.partition as usize))
+            {
                 status.is_complete = codes.iter().all(|code| code.is_ok());
             }
         }
@@ -209,22 +213,24 @@ impl MirrorLink {
             else {
                 continue;
             };
-            for led in self.led_in(topic) {
-                let at = led.replica.name().clone();
+            for led in self.led_partitions_of(topic) {
+                let topic_partition = led.replica.name().clone();
                 // After a cutover, the source may mirror this topic back from us (a failback). It then
                 // reaches the leader epoch of our own writes, and its new records are ours, so its end offset
                 // is ignored.
-                if let Some(&(leader, epoch)) = source_topic.leaders.get(&at.partition)
+                if let Some(&(leader, epoch)) = source_topic.leaders.get(&topic_partition.partition)
                     && topic.own_epoch.is_none_or(|own| epoch < own)
                 {
-                    leaders.push((at.clone(), leader));
-                    partitions.insert(at, led);
+                    leaders.push((topic_partition.clone(), leader));
+                    partitions.insert(topic_partition, led);
                 }
             }
         }
         let mut ends = Vec::new();
-        for (at, end) in source_metadata.source.client.offsets_at(leaders, OffsetSpec::LATEST).await {
-            match (partitions.remove(&at), end) {
+        for (topic_partition, end) in
+            source_metadata.source.client.offsets_at(leaders, OffsetSpec::LATEST).await
+        {
+            match (partitions.remove(&topic_partition), end) {
                 (Some(led), Ok(end)) => {
                     led.progress.lock().record_source_end(end, self.context.clock.wall());
                     ends.push((led, end));

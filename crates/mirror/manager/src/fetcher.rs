@@ -163,7 +163,7 @@ impl Fetcher {
                 self.replace_jobs(jobs);
             }
             Box::pin(self.raise_epochs()).await;
-            let has_new = Box::pin(self.align_due()).await;
+            let has_compared_logs = Box::pin(self.align_due()).await;
             let now = self.now();
             self.awaiting_followers
                 .retain(|key| self.entries.get(key).is_some_and(|it| it.job.led.replica.awaits_followers()));
@@ -182,7 +182,7 @@ impl Fetcher {
             match self.core.next(now) {
                 Step::Fetch(request) => {
                     // If logs have just been compared, request an immediate response for their new cursors.
-                    Box::pin(self.fetch(&request, if has_new { 0 } else { wait_ms })).await
+                    Box::pin(self.fetch(&request, if has_compared_logs { 0 } else { wait_ms })).await
                 }
                 _ => {
                     let wait = millis(FOLLOWER_WAIT_MS.min(wait_ms.into()));
@@ -200,7 +200,7 @@ impl Fetcher {
     fn replace_jobs(&mut self, jobs: Jobs) {
         let now = self.now();
         let mut former = std::mem::take(&mut self.entries);
-        self.topic_ids = TopicIdMap::of(&jobs.partitions);
+        self.topic_ids = TopicIdMap::from_partitions(&jobs.partitions);
         for job in jobs.partitions {
             let key = job.led.replica.id();
             let entry = former.remove(&key).filter(|old| old.job == job).unwrap_or_else(|| {
@@ -251,21 +251,22 @@ impl Fetcher {
             }
         };
         let throttle_ms = response.throttle_time_ms.clamp(0, MAX_THROTTLE_MS);
-        let bytes = self.apply(response);
+        let bytes = self.append_response(response);
         // `upkeep` assumes that an omitted partition has no new data, which is not true of a throttled
         // response.
         if throttle_ms == 0 && self.next_upkeep <= now {
             self.next_upkeep = now.plus(UPKEEP_MS);
             self.upkeep();
         }
-        let pause = millis(throttle_ms.max(if bytes == 0 { IDLE_MS } else { 0 })).max(self.charge(bytes));
+        let pause =
+            millis(throttle_ms.max(if bytes == 0 { IDLE_MS } else { 0 })).max(self.charge_throttle(bytes));
         if !pause.is_zero() {
             sleep(pause).await;
         }
     }
 
     /// Returns the pause that `mirror.replication.throttled.rate` demands after a response.
-    fn charge(&self, bytes: usize) -> Duration {
+    fn charge_throttle(&self, bytes: usize) -> Duration {
         let Some(rate) = self.source.settings.rate else { return Duration::ZERO };
         let now = self.link.context.clock.monotonic();
         let mut until = self.link.throttled_until.lock();
@@ -274,7 +275,7 @@ impl Fetcher {
     }
 
     /// Appends the records of a response, and returns their total size in bytes.
-    fn apply(&mut self, response: FetchResponse) -> usize {
+    fn append_response(&mut self, response: FetchResponse) -> usize {
         let partitions = self.topic_ids.partitions(response);
         let sizes = partitions.iter().filter_map(|(key, data)| Some((*key, data.records.as_ref()?.len())));
         let sizes: Vec<_> = sizes.filter(|(_, bytes)| *bytes > 0).collect();
@@ -286,7 +287,7 @@ impl Fetcher {
             for (key, data) in partitions {
                 let is_first = sizes.first().is_some_and(|(first, _)| *first == key);
                 if let Err(problem) = self.append(key, data, is_first, &frame) {
-                    self.fail(key, problem);
+                    self.fail_partition(key, problem);
                 }
             }
         });
@@ -362,7 +363,7 @@ impl Fetcher {
     fn fail_all(&mut self, problem: &MirrorProblem) {
         let aligned = self.entries.iter().filter(|(_, entry)| entry.cursor.is_some());
         for key in aligned.map(|(key, _)| *key).collect::<Vec<_>>() {
-            self.fail(key, problem.clone());
+            self.fail_partition(key, problem.clone());
         }
     }
 }

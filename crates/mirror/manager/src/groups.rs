@@ -40,7 +40,7 @@ use crate::{
 };
 
 /// Maximum number of groups with concurrent requests.
-const AT_ONCE: usize = 64;
+const MAX_CONCURRENT_GROUPS: usize = 64;
 /// Longest time in milliseconds between two checks for offsets that could expire.
 const MAX_RENEWAL_MS: i64 = 600_000;
 
@@ -51,7 +51,11 @@ struct SourceGroupOffsets {
     topics: Vec<OffsetFetchResponseTopic>,
 }
 
-async fn fetch(source: &Source, group: &SourceGroup, is_exact: bool) -> Result<SourceGroupOffsets, Note> {
+async fn fetch_group_offsets(
+    source: &Source,
+    group: &SourceGroup,
+    is_exact: bool,
+) -> Result<SourceGroupOffsets, Note> {
     let failed = |error| Note::error(format!("cannot read group {:?} at the source: {error}", group.id));
     // Check for members before fetching the offsets. A member commits before it leaves, so in this order the
     // offsets of a group without members are final.
@@ -64,7 +68,7 @@ impl MirrorLink {
     /// Copies the offsets periodically, unless the mirror is stopped.
     pub(crate) async fn follow_groups(self: Arc<Self>) {
         loop {
-            let interval = millis(self.connected().await.source.settings.offsets_ms);
+            let interval = millis(self.wait_for_source_metadata().await.source.settings.offsets_ms);
             if self.is_stopped() {
                 self.store_report(&self.groups_report, &Status::default());
             } else {
@@ -104,7 +108,7 @@ impl MirrorLink {
     pub(crate) async fn copy_offsets(&self, is_exact: bool) -> Status {
         let _guard = self.groups_lock.lock().await;
         let mut report = self.empty_report();
-        match if is_exact { self.refresh().await } else { Ok(self.connected().await) } {
+        match if is_exact { self.refresh().await } else { Ok(self.wait_for_source_metadata().await) } {
             Ok(source_metadata) => Box::pin(self.copy_groups(&source_metadata, is_exact, &mut report)).await,
             Err(text) => drop(report.notes.insert(Note::error(text))),
         }
@@ -152,9 +156,11 @@ impl MirrorLink {
             report.group_partitions.get(&self.context.groups.partition_of(&it.id)) == Some(&true)
         });
         let mut fetched = Vec::new();
-        for groups in groups.chunks(AT_ONCE) {
-            for result in
-                join_all(groups.iter().map(|group| fetch(&source_metadata.source, group, is_exact))).await
+        for groups in groups.chunks(MAX_CONCURRENT_GROUPS) {
+            for result in join_all(
+                groups.iter().map(|group| fetch_group_offsets(&source_metadata.source, group, is_exact)),
+            )
+            .await
             {
                 fetched.extend(result.map_err(|note| report.notes.insert(note)));
             }
@@ -163,10 +169,10 @@ impl MirrorLink {
             return;
         }
         let logs = self.merge_other_brokers(self.partition_report(), Action::Describe).await;
-        for groups in fetched.chunks(AT_ONCE) {
-            for (mut status, pending) in self.submit(groups, &logs) {
+        for groups in fetched.chunks(MAX_CONCURRENT_GROUPS) {
+            for (mut status, pending) in self.submit_commits(groups, &logs) {
                 // `Ok(true)` means that the coordinator has kept an offset of this cluster's clients.
-                match is_local(pending.outcome().await) {
+                match has_kept_local_offset(pending.outcome().await) {
                     Ok(true) => status.state = status.state.max(GroupState::Local),
                     Ok(false) => {}
                     Err(ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => {
@@ -215,7 +221,7 @@ impl MirrorLink {
 
     /// Submits the offsets to the coordinators, for all topics that are still being mirrored. `logs` has the
     /// merged reports of all local leaders.
-    fn submit(
+    fn submit_commits(
         &self,
         groups: &[SourceGroupOffsets],
         logs: &Status,
@@ -229,7 +235,7 @@ impl MirrorLink {
                 let Some(topic) = topic.filter(|topic| topic.state == MirrorState::Mirroring) else {
                     continue;
                 };
-                let (status, partitions) = clamp(group, offsets, logs);
+                let (status, partitions) = clamp_offsets(group, offsets, logs);
                 let commit = OffsetCommit {
                     group_id: group.id.clone(),
                     generation_id: NO_GENERATION,
@@ -264,8 +270,8 @@ impl MirrorLink {
     /// already seen the cutover and stopped copying offsets.
     pub(crate) async fn lower_offsets(&self, ends: &[(String, i32, Offset)]) -> Status {
         let mut report = self.partition_report();
-        // Wait for any concurrent `submit` that has seen an earlier topic state, so that its offsets reach
-        // the coordinator before they are lowered.
+        // Wait for any concurrent `submit_commits` that has seen an earlier topic state, so that its offsets
+        // reach the coordinator before they are lowered.
         drop(ottla_net::blocking::lock(&self.committing));
         let ends = ends
             .iter()
@@ -274,7 +280,10 @@ impl MirrorLink {
         let ends = Arc::new(
             ends.map(|(name, index, end)| (TopicPartition::new(name.as_str(), *index), *end)).collect(),
         );
-        let all = self.group_partitions().into_keys().map(|partition| self.lower_in(partition, &ends));
+        let all = self
+            .group_partitions()
+            .into_keys()
+            .map(|partition| self.lower_offsets_in_partition(partition, &ends));
         report.group_partitions = join_all(all).await.into_iter().collect();
         self.sync_offsets(&mut report).await;
         report
@@ -282,7 +291,11 @@ impl MirrorLink {
 
     /// Lowers the offsets in one partition of `__consumer_offsets`. Returns the partition, with true if that
     /// succeeded for all its groups.
-    async fn lower_in(&self, partition: i32, ends: &Arc<BTreeMap<TopicPartition, Offset>>) -> (i32, bool) {
+    async fn lower_offsets_in_partition(
+        &self,
+        partition: i32,
+        ends: &Arc<BTreeMap<TopicPartition, Offset>>,
+    ) -> (i32, bool) {
         let groups = &self.context.groups;
         let listed = groups.submit_to(partition, ListGroups::new([].into_iter(), [].into_iter()));
         let Ok(listed) = listed.outcome().await else { return (partition, false) };
@@ -296,7 +309,7 @@ impl MirrorLink {
 }
 
 /// Returns the state of a group in a topic, and its offsets, capped at what has been mirrored.
-fn clamp(
+fn clamp_offsets(
     group: &SourceGroupOffsets,
     offsets: &OffsetFetchResponseTopic,
     logs: &Status,
@@ -305,33 +318,38 @@ fn clamp(
     let mut status =
         GroupStatus { group: group.id.to_string(), topic, state: GroupState::Ready, offset_sum: 0 };
     let mut partitions = Vec::new();
-    for one in offsets.partitions.iter().filter(|one| one.committed_offset >= 0 || one.error_code != 0) {
-        let source_offset = one.committed_offset;
+    for partition in offsets
+        .partitions
+        .iter()
+        .filter(|partition| partition.committed_offset >= 0 || partition.error_code != 0)
+    {
+        let source_offset = partition.committed_offset;
         status.offset_sum = status.offset_sum.wrapping_add(source_offset);
-        let log = logs.partition(&offsets.name, one.partition_index);
-        let state =
-            match log.and_then(|log| Some((log, log.clamp(source_offset, one.committed_leader_epoch)?))) {
-                // For example, the offset is pending in an open transaction at the source.
-                _ if one.error_code != 0 => GroupState::Active,
-                None => GroupState::Behind,
-                Some((log, (offset, leader_epoch))) => {
-                    let metadata = one.metadata.as_deref().unwrap_or_default().into();
-                    partitions.push(CommitPartition {
-                        partition: one.partition_index,
-                        offset,
-                        leader_epoch,
-                        metadata,
-                    });
-                    log.group_state(source_offset, group.has_members)
-                }
-            };
+        let log = logs.partition(&offsets.name, partition.partition_index);
+        let state = match log
+            .and_then(|log| Some((log, log.clamp(source_offset, partition.committed_leader_epoch)?)))
+        {
+            // For example, the offset is pending in an open transaction at the source.
+            _ if partition.error_code != 0 => GroupState::Active,
+            None => GroupState::Behind,
+            Some((log, (offset, leader_epoch))) => {
+                let metadata = partition.metadata.as_deref().unwrap_or_default().into();
+                partitions.push(CommitPartition {
+                    partition: partition.partition_index,
+                    offset,
+                    leader_epoch,
+                    metadata,
+                });
+                log.group_state(source_offset, group.has_members)
+            }
+        };
         status.state = status.state.max(state);
     }
     (status, partitions)
 }
 
 /// True if the coordinator has kept an offset because it belongs to clients of this cluster.
-fn is_local(outcome: Result<OffsetCommitResult, ErrorCode>) -> Result<bool, ErrorCode> {
+fn has_kept_local_offset(outcome: Result<OffsetCommitResult, ErrorCode>) -> Result<bool, ErrorCode> {
     let result = outcome?;
     result.topics.into_iter().flatten().chain([result.error]).try_fold(false, |is_local, code| match code {
         ErrorCode::NONE => Ok(is_local),

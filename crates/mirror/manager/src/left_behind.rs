@@ -32,7 +32,7 @@ impl MirrorLink {
     pub(crate) async fn watch_ends(self: Arc<Self>) {
         let mut reported = 0;
         loop {
-            let mut source_metadata = self.connected().await;
+            let mut source_metadata = self.wait_for_source_metadata().await;
             // If the source has begun to mirror this cluster (a failback), it grows by our own records, which
             // is no reason to warn. Only current metadata shows that, so refresh it.
             if self.topics().iter().any(|topic| topic.state == MirrorState::Stopped) {
@@ -66,9 +66,9 @@ impl MirrorLink {
         let missing =
             if self.is_coordinating_broker() { self.missing_partitions(source_metadata) } else { Vec::new() };
         let starts = source_metadata.source.client.offsets_at(missing.clone(), OffsetSpec::EARLIEST).await;
-        for (at, end) in source_metadata.source.client.offsets_at(missing, OffsetSpec::LATEST).await {
-            let note = Note::of_topic(&at.topic, MISSING);
-            let has_records = match (starts.get(&at), end) {
+        for (partition, end) in source_metadata.source.client.offsets_at(missing, OffsetSpec::LATEST).await {
+            let note = Note::of_topic(&partition.topic, MISSING);
+            let has_records = match (starts.get(&partition), end) {
                 (Some(Ok(start)), Ok(end)) => *start < end,
                 // Keep the previous result, so that an election at the source does not interrupt the alert.
                 _ => self.missing_report.lock().notes.contains(&note),

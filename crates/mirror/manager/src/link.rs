@@ -99,7 +99,7 @@ impl LedPartition {
     }
 
     /// Stores a problem, and logs each new kind of failure.
-    pub(crate) fn report(&self, problem: MirrorProblem) {
+    pub(crate) fn report_problem(&self, problem: MirrorProblem) {
         let before = self.progress.lock().record_problem(problem.clone());
         let kind = std::mem::discriminant;
         if problem.is_failure() && before.as_ref().map(kind) != Some(kind(&problem)) {
@@ -214,7 +214,7 @@ impl MirrorLink {
     }
 
     /// Waits until the source is reachable, and returns its latest metadata.
-    pub(crate) async fn connected(&self) -> Arc<SourceMetadata> {
+    pub(crate) async fn wait_for_source_metadata(&self) -> Arc<SourceMetadata> {
         let mut updates = self.source_metadata.subscribe();
         loop {
             let latest = updates.borrow_and_update().clone();
@@ -242,21 +242,21 @@ impl MirrorLink {
     }
 
     /// Returns the partitions of a topic that this broker leads.
-    pub(crate) fn led_in(&self, topic: &MirroredTopic) -> Vec<Arc<LedPartition>> {
+    pub(crate) fn led_partitions_of(&self, topic: &MirroredTopic) -> Vec<Arc<LedPartition>> {
         let Some(hosted) = self.context.replicas.topic_by_id(topic.topic.id) else { return Vec::new() };
         let mut led_partitions = self.led_partitions.lock();
         let led = hosted.replicas().filter(|replica| replica.view().is_leader).map(|replica| {
-            let new = || {
+            let new_led_partition = || {
                 Arc::new(LedPartition {
                     replica: replica.clone(),
                     progress: Mutex::default(),
                     aborted: Mutex::default(),
                 })
             };
-            let led = led_partitions.entry(replica.id()).or_insert_with(new);
+            let led = led_partitions.entry(replica.id()).or_insert_with(new_led_partition);
             // The replica was recreated, so the progress of the previous one no longer applies.
             if !Arc::ptr_eq(&led.replica, replica) {
-                *led = new();
+                *led = new_led_partition();
             }
             led.clone()
         });
@@ -278,7 +278,7 @@ impl MirrorLink {
         let mut status = self.empty_report();
         for topic in self.topics() {
             let mut partitions = vec![None; topic.topic.partitions.len()];
-            for led in self.led_in(&topic) {
+            for led in self.led_partitions_of(&topic) {
                 if let Some(slot) = partitions.get_mut(led.replica.name().partition as usize) {
                     *slot = self.partition_status(&topic, &led);
                 }

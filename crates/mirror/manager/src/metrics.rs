@@ -15,7 +15,7 @@ struct TopicMetric {
     add: fn(f64, &PartitionStatus) -> Option<f64>,
 }
 
-const OF_TOPICS: [TopicMetric; 4] = [
+const TOPIC_METRICS: [TopicMetric; 4] = [
     TopicMetric {
         name: "ottla_mirror_lag_records",
         help: "Offsets that are not mirrored yet; NaN if that is unknown",
@@ -49,8 +49,8 @@ impl MetricsSource for Mirrors {
             return;
         }
         let reports: Vec<Status> = links.iter().map(|link| link.describe()).collect();
-        let of_mirror = |name: &str| Labels::new(&[("mirror", &name)]);
-        for metric in &OF_TOPICS {
+        let mirror_labels = |name: &str| Labels::new(&[("mirror", &name)]);
+        for metric in &TOPIC_METRICS {
             let mut family = text.gauge(metric.name, metric.help);
             for report in &reports {
                 for (name, topic) in
@@ -59,7 +59,7 @@ impl MetricsSource for Mirrors {
                     let mut led = topic.partitions.iter().flatten().peekable();
                     if led.peek().is_some() {
                         let value = led.try_fold(0.0, metric.add).unwrap_or(f64::NAN);
-                        family.sample(&of_mirror(&report.name).with("topic", name), value);
+                        family.sample(&mirror_labels(&report.name).with("topic", name), value);
                     }
                 }
             }
@@ -67,11 +67,14 @@ impl MetricsSource for Mirrors {
         let mut family =
             text.gauge("ottla_mirror_errors", "Errors about the source, its topics, groups or ACLs");
         for report in &reports {
-            family.sample(&of_mirror(&report.name), report.notes.iter().filter(|note| note.is_error).count());
+            family.sample(
+                &mirror_labels(&report.name),
+                report.notes.iter().filter(|note| note.is_error).count(),
+            );
         }
         let mut family = text.counter("ottla_mirror_copied_bytes_total", "Bytes of the copied batches");
         for link in &links {
-            family.sample(&of_mirror(&link.name), link.copied_bytes.get());
+            family.sample(&mirror_labels(&link.name), link.copied_bytes.get());
         }
     }
 }

@@ -28,17 +28,17 @@ impl Mirrors {
     /// Starts to watch the metadata. Stopping the returned task stops all links.
     pub fn start(context: MirrorContext) -> (Arc<Self>, Task) {
         let mirrors = Arc::new(Self { context: Arc::new(context), links: Mutex::default() });
-        let task = Task::start("mirrors", mirrors.clone().follow());
+        let task = Task::start("mirrors", mirrors.clone().watch_metadata());
         (mirrors, task)
     }
 
     /// Updates the links whenever the default broker configs change, because mirrors are stored there.
-    async fn follow(self: Arc<Self>) {
+    async fn watch_metadata(self: Arc<Self>) {
         let mut tasks = BTreeMap::new();
         let mut images = self.context.image.watch();
         loop {
             let image = images.get();
-            self.apply(&image, &mut tasks);
+            self.update_links(&image, &mut tasks);
             let defaults = image.configs.broker_default().clone();
             drop(image);
             images.until(|image| !Arc::ptr_eq(&defaults, image.configs.broker_default())).await;
@@ -47,7 +47,7 @@ impl Mirrors {
 
     /// Starts a link for each new mirror, stops those of deleted mirrors, and replaces those whose settings
     /// have changed.
-    fn apply(&self, image: &Image, tasks: &mut BTreeMap<String, [Task; 7]>) {
+    fn update_links(&self, image: &Image, tasks: &mut BTreeMap<String, [Task; 7]>) {
         let find = |name: &str| {
             let found = Mirror::find(image, name).inspect_err(|why| error!("The mirror {name} stops: {why}"));
             Some((name.to_owned(), found.ok()??))
@@ -96,8 +96,10 @@ impl Mirrors {
             };
             Ok(vec![status])
         };
-        let late = || Err(format!("the source or a coordinator has not answered in {ACTION_TIMEOUT:?}"));
-        async move { tokio::time::timeout(ACTION_TIMEOUT, work).await.unwrap_or_else(|_| late()) }.boxed()
+        let timeout_error =
+            || Err(format!("the source or a coordinator has not answered in {ACTION_TIMEOUT:?}"));
+        async move { tokio::time::timeout(ACTION_TIMEOUT, work).await.unwrap_or_else(|_| timeout_error()) }
+            .boxed()
     }
 }
 
@@ -105,7 +107,7 @@ impl Mirrors {
 fn start_tasks(link: &Arc<MirrorLink>) -> [Task; 7] {
     [
         Task::start("mirror-source", link.clone().watch_source().boxed()),
-        Task::start("mirror-routes", link.clone().route().boxed()),
+        Task::start("mirror-routes", link.clone().manage_fetchers().boxed()),
         Task::start("mirror-topics", link.clone().follow_topics().boxed()),
         Task::start("mirror-groups", link.clone().follow_groups().boxed()),
         Task::start("mirror-offsets", link.clone().renew_offsets().boxed()),

@@ -44,18 +44,18 @@ struct Route {
 impl MirrorLink {
     /// Starts, updates and stops the fetchers whenever the source's metadata, the local leaders or the
     /// configs change.
-    pub(crate) async fn route(self: Arc<Self>) {
+    pub(crate) async fn manage_fetchers(self: Arc<Self>) {
         let mut fetchers: HashMap<Route, (watch::Sender<Jobs>, Task)> = HashMap::new();
         let mut images = self.context.image.watch();
         let mut metadata_updates = self.source_metadata.subscribe();
-        let mut seen = self.local_version();
+        let mut seen_version = self.local_version();
         loop {
             let source_metadata = metadata_updates.borrow_and_update().clone();
             // True if the local leaders and configs are the same as in the previous iteration.
-            let is_fresh = std::mem::replace(&mut seen, self.local_version()) == seen;
+            let is_fresh = std::mem::replace(&mut seen_version, self.local_version()) == seen_version;
             let planned = source_metadata
                 .as_ref()
-                .map(|source_metadata| self.plan(source_metadata, is_fresh))
+                .map(|source_metadata| self.plan_routes(source_metadata, is_fresh))
                 .unwrap_or_default();
             fetchers.retain(|route, _| planned.contains_key(route));
             let leaders: Vec<NodeId> = planned.keys().map(|route| route.leader).collect();
@@ -76,7 +76,7 @@ impl MirrorLink {
                 sender.send_if_modified(|old| std::mem::replace(old, jobs) != *old);
             }
             // Wait until the local leaders, the local configs or the source's metadata change.
-            while self.local_version() == seen {
+            while self.local_version() == seen_version {
                 tokio::select! {
                     _ = metadata_updates.changed() => break,
                     _ = images.changed() => {}
@@ -97,7 +97,7 @@ impl MirrorLink {
     /// `is_fresh` is false if the local metadata has just changed. `source_metadata` may then be older than a
     /// new local topic, which would wrongly seem to be missing at the source, so problems that ask an
     /// operator to act are not reported yet.
-    fn plan(
+    fn plan_routes(
         &self,
         source_metadata: &Result<Arc<SourceMetadata>, String>,
         is_fresh: bool,
@@ -105,12 +105,12 @@ impl MirrorLink {
         self.led_partitions.lock().retain(|_, led| led.replica.view().is_leader);
         let mut planned = HashMap::<_, (_, Vec<_>)>::new();
         for topic in self.topics().iter().filter(|topic| topic.state == MirrorState::Mirroring) {
-            for led in self.led_in(topic) {
+            for led in self.led_partitions_of(topic) {
                 let source_metadata =
                     source_metadata.as_ref().map_err(|text| MirrorProblem::Waiting(text.clone()));
-                match source_metadata
-                    .and_then(|source_metadata| Ok((source_metadata, job(source_metadata, topic, &led)?)))
-                {
+                match source_metadata.and_then(|source_metadata| {
+                    Ok((source_metadata, route_partition(source_metadata, topic, &led)?))
+                }) {
                     Ok((source_metadata, (route, job))) => planned
                         .entry(route)
                         .or_insert_with(|| (source_metadata.clone(), Vec::new()))
@@ -119,7 +119,7 @@ impl MirrorLink {
                     Err(problem) => {
                         self.refresh_requested.notify_one();
                         if is_fresh || !problem.is_failure() {
-                            led.report(problem);
+                            led.report_problem(problem);
                         }
                     }
                 }
@@ -130,7 +130,7 @@ impl MirrorLink {
 }
 
 /// Returns the connection and the fetch parameters for a partition, or the reason why it cannot be fetched.
-fn job(
+fn route_partition(
     source_metadata: &SourceMetadata,
     topic: &MirroredTopic,
     led: &Arc<LedPartition>,

@@ -102,14 +102,14 @@ impl SourceMetadata {
             .await;
         let (version, response) =
             result.map_err(|error| format!("cannot reach the source's broker {broker}: {error}"))?;
-        self.leaders(topics).confirm(&self.source.read(version, response).leaders(topics))
+        self.leaders(topics).confirm(&self.source.parse_metadata(version, response).leaders(topics))
     }
 
     fn leaders(&self, topics: &BTreeSet<Arc<str>>) -> SourceLeaders {
-        let of_topic = |topic: &SourceTopic| topic.leaders.values().map(|(leader, _)| *leader).collect();
+        let leaders_of = |topic: &SourceTopic| topic.leaders.values().map(|(leader, _)| *leader).collect();
         SourceLeaders {
             brokers: self.brokers.iter().map(|broker| broker.id).collect(),
-            topics: topics.iter().map(|name| self.topics.get(&**name).map(of_topic)).collect(),
+            topics: topics.iter().map(|name| self.topics.get(&**name).map(leaders_of)).collect(),
         }
     }
 
@@ -195,17 +195,19 @@ impl Source {
                 .await
             {
                 Ok((version, response)) if !response.brokers.is_empty() => {
-                    return Ok(self.read(version, response));
+                    return Ok(self.parse_metadata(version, response));
                 }
                 _ => self.metadata_broker.lock().is_usable = false,
             }
         }
         self.client
-            .call("Metadata", Destination::Any, request, |version, response| Ok(self.read(version, response)))
+            .call("Metadata", Destination::Any, request, |version, response| {
+                Ok(self.parse_metadata(version, response))
+            })
             .await
     }
 
-    fn read(self: &Arc<Self>, version: i16, response: MetadataResponse) -> SourceMetadata {
+    fn parse_metadata(self: &Arc<Self>, version: i16, response: MetadataResponse) -> SourceMetadata {
         let brokers = response.brokers.iter().map(|broker| {
             let address = (broker.host.as_str().into(), u16::try_from(broker.port).unwrap_or(0));
             Node { id: broker.node_id.0, address, rack: None, fenced: false }
@@ -214,10 +216,13 @@ impl Source {
         brokers.sort_by_key(|broker| broker.id);
         let topics =
             response.topics.iter().filter(|topic| !topic.partitions.is_empty()).filter_map(|topic| {
-                let leaders = topic.partitions.iter().map(|it| {
+                let leaders = topic.partitions.iter().map(|partition| {
                     (
-                        it.partition_index,
-                        (it.leader_id.0, if version >= RELIABLE_EPOCHS { it.leader_epoch } else { -1 }),
+                        partition.partition_index,
+                        (
+                            partition.leader_id.0,
+                            if version >= RELIABLE_EPOCHS { partition.leader_epoch } else { -1 },
+                        ),
                     )
                 });
                 let name = topic.name.as_ref().filter(|name| is_topic_name(name))?.to_string();

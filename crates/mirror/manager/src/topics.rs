@@ -27,14 +27,14 @@ use tokio::time::sleep;
 use crate::{link::MirrorLink, source::SourceMetadata};
 
 /// Maximum number of concurrent topic changes that are sent to the controller.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_CHANGES: usize = 32;
 /// Time between two checks whether this broker must take over the copying of topics.
 const STANDBY: Duration = Duration::from_secs(1);
 
 impl MirrorLink {
     pub(crate) async fn follow_topics(self: Arc<Self>) {
         loop {
-            let interval = millis(self.connected().await.source.settings.topics_ms);
+            let interval = millis(self.wait_for_source_metadata().await.source.settings.topics_ms);
             if self.is_coordinating_broker() && !self.is_stopped() {
                 Box::pin(self.copy_topics()).await;
                 sleep(interval).await;
@@ -60,7 +60,7 @@ impl MirrorLink {
 
     async fn try_copy_topics(&self, report: &mut Status) -> Result<(), String> {
         let source_metadata = self.refresh().await?;
-        let names = self.select(&source_metadata, report);
+        let names = self.select_topics(&source_metadata, report);
         if self.is_stopped() {
             return Ok(());
         }
@@ -85,7 +85,7 @@ impl MirrorLink {
         // Only a change that creates a topic has a replication factor.
         changes.retain(|change| may_create || change.replicas.is_none());
         while !changes.is_empty() {
-            let next = changes.split_off(changes.len().saturating_sub(AT_ONCE));
+            let next = changes.split_off(changes.len().saturating_sub(MAX_CONCURRENT_CHANGES));
             report
                 .notes
                 .extend(join_all(next.into_iter().map(|it| self.copy_topic(it))).await.into_iter().flatten());
@@ -94,7 +94,7 @@ impl MirrorLink {
     }
 
     /// Returns the source's topics that are already mirrored, or that are to be created now.
-    fn select<'a>(&self, source_metadata: &'a SourceMetadata, report: &mut Status) -> Vec<&'a str> {
+    fn select_topics<'a>(&self, source_metadata: &'a SourceMetadata, report: &mut Status) -> Vec<&'a str> {
         let image = self.context.image.get();
         let mut names = Vec::new();
         for (name, source_topic) in &source_metadata.topics {

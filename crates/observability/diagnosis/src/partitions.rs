@@ -51,7 +51,7 @@ impl Placement<'_> {
             _ => Some(PartitionCondition::OutOfSync),
         };
         // A single replica is not meant to survive any loss.
-        let racks = match (self.racks.len() > 1).then(|| RackLoss::of(self.racks, minimum())) {
+        let racks = match (self.racks.len() > 1).then(|| RackLoss::from_racks(self.racks, minimum())) {
             Some(RackLoss::Offline) => Some(PartitionCondition::InOneRack),
             Some(RackLoss::BelowMinimum) => Some(PartitionCondition::NeedsRack),
             Some(RackLoss::Survives) | None => None,

@@ -66,7 +66,7 @@ pub(crate) fn write(text: &mut MetricsWriter, tiering: &Tiering, detail: Detail)
         }
     }
     let topics = tiering.progress();
-    let total = topics.values().copied().fold(Progress::default(), Progress::and);
+    let total = topics.values().copied().fold(Progress::default(), Progress::combined_with);
     let topics = if has_topics { topics } else { Default::default() };
     for (name, help, value) in GAUGES {
         let mut family = text.gauge(name, help);

@@ -219,14 +219,14 @@ impl Connectivity {
         node: NodeId,
         image: &Image,
         has_ended: &dyn Fn(NodeId, i64) -> bool,
-        fetched: &dyn Fn(NodeId) -> Option<Millis>,
+        last_fetch_response: &dyn Fn(NodeId) -> Option<Millis>,
     ) -> Vec<NodeId> {
         let others = image.brokers.values().filter(|broker| broker.id != node).map(|broker| OtherBroker {
             id: broker.id,
             epoch: broker.epoch,
             is_fenced: broker.fenced,
             has_ended: has_ended(broker.id, broker.epoch),
-            last_fetch_response: fetched(broker.id),
+            last_fetch_response: last_fetch_response(broker.id),
         });
         let due = self.tick(now, image.position.offset, &others.collect::<Vec<_>>());
         // This broker's own image can also show that it is fenced.
@@ -248,7 +248,9 @@ impl Connectivity {
             .map(|monitored| monitored.silent_ms + elapsed_ms)
             .max()
             .filter(|ms| *ms > self.suspect_ms());
-        let watch = |it: &OtherBroker| Some((it.id, self.watch(it, now, elapsed_ms, suspect_silent_ms)?));
+        let watch = |it: &OtherBroker| {
+            Some((it.id, self.next_monitoring_state(it, now, elapsed_ms, suspect_silent_ms)?))
+        };
         self.monitored = others.iter().filter_map(watch).collect();
         let is_due = |monitored: &&MonitoredBroker| {
             self.heartbeats_are_failing()
@@ -284,7 +286,7 @@ impl Connectivity {
     /// `suspect_silent_ms` is the time in ms for which a suspected leader has been silent. Its possible
     /// successors are then probed too, because a handover would not help if they are just as silent, for
     /// example because all handshakes are slow.
-    fn watch(
+    fn next_monitoring_state(
         &self,
         broker: &OtherBroker,
         now: Millis,
@@ -295,11 +297,11 @@ impl Connectivity {
         // Two session timeouts of silence, while our own session is valid, mean that the link to that broker
         // is broken, because the controller would have fenced a dead broker by now. A restart does not fix a
         // link, so the silence keeps counting even if that broker gets a new epoch or is fenced.
-        let is_isolated =
+        let is_link_broken =
             !self.has_lapsed() && previous.is_some_and(|it| it.silent_ms >= 2 * self.settings.session_ms);
         // Otherwise, the count of silence restarts when that broker restarts, or is fenced or unfenced.
         let previous = previous.filter(|previous| {
-            is_isolated
+            is_link_broken
                 || (previous.broker.epoch == broker.epoch && previous.broker.is_fenced == broker.is_fenced)
         });
         let silent_ms = match previous {
@@ -320,18 +322,18 @@ impl Connectivity {
             Some(at) if !needs_probe => silent_ms.min(now.since(at)),
             _ => silent_ms,
         };
-        let is_watched = if broker.is_fenced {
+        let is_monitored = if broker.is_fenced {
             // Our image may be outdated, so a broker that it shows as fenced may be unfenced by now.
-            self.has_lapsed() || is_isolated
+            self.has_lapsed() || is_link_broken
         } else {
             // A silent broker is still monitored after it has lost its leaderships, so that it is not elected
             // again.
-            let is_asked = self.heartbeats_are_failing()
+            let expects_response = self.heartbeats_are_failing()
                 || broker.last_fetch_response.is_some()
                 || suspect_silent_ms.is_some();
-            is_asked || silent_ms >= self.suspect_ms()
+            expects_response || silent_ms >= self.suspect_ms()
         };
-        is_watched.then_some(MonitoredBroker { broker: *broker, silent_ms })
+        is_monitored.then_some(MonitoredBroker { broker: *broker, silent_ms })
     }
 
     /// Records that a broker has responded to a probe.
@@ -358,10 +360,10 @@ impl Connectivity {
     /// probe would reveal the fencing, and there is no need to guess from the number of silent brokers.
     fn reaches_half_of_voters(&self) -> bool {
         let Some(others) = &self.other_voters else { return false };
-        let answers = |monitored: &&MonitoredBroker| {
+        let is_responding = |monitored: &&MonitoredBroker| {
             !monitored.broker.is_fenced && monitored.silent_ms < self.settings.session_ms
         };
-        let reached = others.iter().filter_map(|id| self.monitored.get(id)).filter(answers).count() + 1;
+        let reached = others.iter().filter_map(|id| self.monitored.get(id)).filter(is_responding).count() + 1;
         // `reached` includes this node and `others` does not, so exactly half of all voters is enough.
         2 * reached > others.len()
     }

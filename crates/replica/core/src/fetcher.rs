@@ -116,7 +116,7 @@ impl FetchedPartition {
         std::mem::replace(&mut self.position, LogPosition { log_start, ..position })
     }
 
-    fn fetch(&self) -> Option<PartitionFetch> {
+    fn fetch_params(&self) -> Option<PartitionFetch> {
         (self.stage == Stage::Ready).then_some(PartitionFetch {
             leader_epoch: self.leader_epoch,
             offset: self.position.log_end,
@@ -302,7 +302,7 @@ impl FetcherCore {
     }
 
     /// Ends the pauses that are over.
-    fn resume(&mut self, now: Millis) {
+    fn end_expired_pauses(&mut self, now: Millis) {
         while let Some(&(until, key)) = self.paused.first()
             && until <= now
         {
@@ -315,8 +315,11 @@ impl FetcherCore {
     /// Pauses throttled partitions that are not caught up (KIP-73). The caller repeats this before every
     /// [`next`](Self::next) while the quota is used up.
     pub fn throttle(&mut self, now: Millis, is_throttled: impl Fn(&TopicPartitionId) -> bool) {
-        self.resume(now);
-        let lagging = self.partitions.iter().filter(|(_, one)| one.stage == Stage::Ready && one.lag != 0);
+        self.end_expired_pauses(now);
+        let lagging = self
+            .partitions
+            .iter()
+            .filter(|(_, partition)| partition.stage == Stage::Ready && partition.lag != 0);
         let throttled: Vec<_> = lagging.map(|(key, _)| *key).filter(|key| is_throttled(key)).collect();
         for key in throttled {
             self.set_stage(key, Stage::Paused(now.plus(THROTTLE_MS), PauseReason::Throttled));
@@ -348,7 +351,7 @@ impl FetcherCore {
             }
             self.wait_until = None;
         }
-        self.resume(now);
+        self.end_expired_pauses(now);
         if self.awaits_appends() {
             return Step::Wait(None);
         }
@@ -371,9 +374,10 @@ impl FetcherCore {
 
     /// Builds the next Fetch request from the ready partitions.
     fn request(&mut self) -> SessionRequest {
-        let all = self.partitions.iter().filter_map(|(key, partition)| Some((*key, partition.fetch()?)));
+        let all =
+            self.partitions.iter().filter_map(|(key, partition)| Some((*key, partition.fetch_params()?)));
         let partitions = &self.partitions;
-        let request = self.session.next(all, |key| partitions.get(key)?.fetch());
+        let request = self.session.next(all, |key| partitions.get(key)?.fetch_params());
         let limit = |(key, _): &(_, _)| self.backlog.max_bytes(&self.limits, key);
         let partition_max_bytes = request.partitions.iter().map(limit).collect();
         let is_ahead = !self.unawaited_appends.is_empty();
@@ -409,7 +413,7 @@ impl FetcherCore {
     /// Records that another task is appending a partition's records. That task reports the result through the
     /// same methods as the fetcher itself. Returns true if the next request waits for this append.
     pub fn hand_over(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch) -> bool {
-        if self.in_epoch(key, leader_epoch).is_none() {
+        if self.partition_in_epoch(key, leader_epoch).is_none() {
             return false;
         }
         self.set_stage(*key, Stage::Appending);
@@ -427,7 +431,7 @@ impl FetcherCore {
     /// Returns the time at which the current long poll may be interrupted in order to add a partition. `None`
     /// if no partition is waiting to be added.
     pub fn interrupt_at(&mut self, now: Millis) -> Option<Millis> {
-        self.resume(now);
+        self.end_expired_pauses(now);
         let earliest = self.last_interrupt.plus(INTERRUPT_MS).max(now);
         if self.wants_interrupt {
             return Some(earliest);
@@ -482,17 +486,17 @@ impl FetcherCore {
         let Some(partition) = self.partitions.get(key) else { return ResponseAction::Ignore };
         let sent = self.session.remembered(key).copied();
         // The data is outdated if the partition's position, epoch or stage has changed since the request.
-        let Some(sent) = sent.filter(|sent| partition.fetch() == Some(*sent)) else {
+        let Some(sent) = sent.filter(|sent| partition.fetch_params() == Some(*sent)) else {
             self.session.request_offsets_again(*key);
             return ResponseAction::Ignore;
         };
-        let is_outside =
+        let is_out_of_range =
             matches!(error, ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
         match error {
             ErrorCode::NONE => return ResponseAction::Apply(sent),
             // Request the leader's offset range at once, but only after a pause if there were errors before.
-            _ if is_outside && partition.failures == 0 => self.set_stage(*key, Stage::OutOfRange),
-            _ => self.pause(key, is_outside, now),
+            _ if is_out_of_range && partition.failures == 0 => self.set_stage(*key, Stage::OutOfRange),
+            _ => self.pause(key, is_out_of_range, now),
         }
         ResponseAction::Ignore
     }
@@ -512,14 +516,14 @@ impl FetcherCore {
     /// Pauses a partition whose response was not applied completely, or whose truncation has not changed the
     /// log. The backoff is reset only if the log has grown, because otherwise a repeated error would always
     /// count as the first one.
-    pub fn apply_failed(
+    pub fn pause_without_full_progress(
         &mut self,
         key: &TopicPartitionId,
         leader_epoch: LeaderEpoch,
         position: LogPosition,
         now: Millis,
     ) {
-        let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
+        let Some(partition) = self.partition_in_epoch(key, leader_epoch) else { return };
         if position.log_end > partition.position.log_end {
             partition.failures = 0;
         }
@@ -539,7 +543,7 @@ impl FetcherCore {
         leader_epoch: LeaderEpoch,
         position: LogPosition,
     ) {
-        let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
+        let Some(partition) = self.partition_in_epoch(key, leader_epoch) else { return };
         partition.failures = 0;
         let before = partition.move_to(position);
         if partition.stage != Stage::Ready {
@@ -568,14 +572,14 @@ impl FetcherCore {
             self.record_progress(key, sent.leader_epoch, to);
         } else {
             // An immediate retry would get the same response.
-            self.apply_failed(key, sent.leader_epoch, to, now);
+            self.pause_without_full_progress(key, sent.leader_epoch, to, now);
         }
         has_moved
     }
 
     /// Records that the replica's log start is on disk, so that requests may report it.
     pub fn log_start_synced(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch, start: Offset) {
-        let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
+        let Some(partition) = self.partition_in_epoch(key, leader_epoch) else { return };
         partition.position.log_start = start;
         self.session.touch(*key);
     }
@@ -589,7 +593,7 @@ impl FetcherCore {
         position: LogPosition,
         now: Millis,
     ) {
-        let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
+        let Some(partition) = self.partition_in_epoch(key, leader_epoch) else { return };
         if partition.stage != Stage::OutOfRange {
             return;
         }
@@ -601,7 +605,7 @@ impl FetcherCore {
     }
 
     /// Returns the partition, unless it has since been assigned with another leader epoch.
-    fn in_epoch(
+    fn partition_in_epoch(
         &mut self,
         key: &TopicPartitionId,
         leader_epoch: LeaderEpoch,

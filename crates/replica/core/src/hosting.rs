@@ -104,9 +104,14 @@ pub enum FutureLogAction {
 
 impl FutureLogAction {
     /// Decides what to do with the copy. A log or copy "has a loss" if it lacks records that it had synced to
-    /// disk. `is_of_log` is true if the copy has the log's topic id.
-    pub fn of(log_has_loss: bool, copy_has_loss: bool, is_of_log: bool, is_in_other_dir: bool) -> Self {
-        match (log_has_loss, is_of_log && is_in_other_dir && !copy_has_loss) {
+    /// disk. `has_same_topic_id` is true if the copy has the log's topic id.
+    pub fn of(
+        log_has_loss: bool,
+        copy_has_loss: bool,
+        has_same_topic_id: bool,
+        is_in_other_dir: bool,
+    ) -> Self {
+        match (log_has_loss, has_same_topic_id && is_in_other_dir && !copy_has_loss) {
             (true, _) => Self::KeepAsStray,
             (false, true) => Self::Continue,
             (false, false) => Self::Delete,
@@ -207,9 +212,10 @@ mod tests {
     #[test]
     fn deletes_a_useless_copy_only_when_the_log_is_whole() {
         assert_eq!(FutureLogAction::of(false, false, true, true), FutureLogAction::Continue);
-        for [has_loss, is_of_log, is_apart] in [[true; 3], [false, false, true], [false, true, false]] {
-            let fates =
-                [false, true].map(|is_lost| FutureLogAction::of(is_lost, has_loss, is_of_log, is_apart));
+        for [has_loss, has_same_topic_id, is_apart] in [[true; 3], [false, false, true], [false, true, false]]
+        {
+            let fates = [false, true]
+                .map(|is_lost| FutureLogAction::of(is_lost, has_loss, has_same_topic_id, is_apart));
             assert_eq!(fates, [FutureLogAction::Delete, FutureLogAction::KeepAsStray]);
         }
     }

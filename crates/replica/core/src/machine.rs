@@ -265,8 +265,8 @@ impl Partition {
             }
             Event::BehindRemote(prefix) => self.on_behind_remote(prefix, out),
             Event::RestoredFromBackup { log_start } => self.on_restored(log_start, out),
-            Event::Lead(term) => self.lead(now, term, out),
-            Event::Follow { leader, leader_epoch } => self.follow(leader, leader_epoch, out),
+            Event::Lead(term) => self.become_leader(now, term, out),
+            Event::Follow { leader, leader_epoch } => self.become_follower(leader, leader_epoch, out),
             Event::SettingsChanged(settings) => {
                 self.settings = settings;
                 self.drop_unused_epoch(out);
@@ -339,7 +339,7 @@ impl Partition {
     }
 
     /// Becomes the leader, or updates the leader's state if the epoch is the same. Ignores an older epoch.
-    fn lead(&mut self, now: Millis, term: LeaderTerm, out: &mut Effects) {
+    fn become_leader(&mut self, now: Millis, term: LeaderTerm, out: &mut Effects) {
         let recovering = term.recovering;
         self.settings = term.settings;
         match &mut self.state {
@@ -394,7 +394,7 @@ impl Partition {
         }
     }
 
-    fn follow(&mut self, leader: NodeId, leader_epoch: LeaderEpoch, out: &mut Effects) {
+    fn become_follower(&mut self, leader: NodeId, leader_epoch: LeaderEpoch, out: &mut Effects) {
         out.resigned = self.leader().is_some();
         out.view_changed = true;
         if self.role() != (Role::Follower { leader, leader_epoch }) {
@@ -418,7 +418,7 @@ impl Partition {
         if leader.record_fetch(now, fetch, self.log_end) {
             out.propose_isr = leader.report_sync();
             if may_join && out.propose_isr.is_none() {
-                out.propose_isr = leader.expand(fetch.broker, self.high_watermark);
+                out.propose_isr = leader.maybe_expand_isr(fetch.broker, self.high_watermark);
             }
             self.publish_if_advanced(now, out);
         }

@@ -31,13 +31,13 @@ impl Partition {
     /// only for the changes that succeed.
     pub fn perform(&mut self, log: &mut impl ReplicaLog, effects: &mut Effects) {
         // None of the events below depends on the time, so they are given `Millis(0)`.
-        let is_replaced = effects.truncate_fully_at.is_some() || effects.start_from.is_some();
+        let clears_log = effects.truncate_fully_at.is_some() || effects.start_from.is_some();
         // A pending leader does not need to keep its old segments, because its comparison has shown that
         // remote storage has all their records.
-        let is_kept = std::mem::take(&mut effects.keeps_files) || self.must_resync();
+        let must_keep_segments = std::mem::take(&mut effects.keeps_files) || self.must_resync();
         // If the old segments must be kept but cannot be moved, cancel the effects that would delete them.
-        if is_replaced
-            && is_kept
+        if clears_log
+            && must_keep_segments
             && self.pending_leader_epoch().is_none()
             && log.move_to_stray(self).is_none()
         {

@@ -79,8 +79,8 @@ impl RecentRefusals {
         code: ErrorCode,
         epoch_if_no_appends: Option<LeaderEpoch>,
     ) -> ErrorCode {
-        let gap = matches!(code, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID);
-        if !gap && !is_retried(code) {
+        let is_gap = matches!(code, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID);
+        if !is_gap && !is_retried(code) {
             return code;
         }
         let BatchInfo { producer_id, epoch, first_sequence, last_sequence, .. } = *batch;
@@ -96,15 +96,15 @@ impl RecentRefusals {
         let previous = self.last.get(&key).filter(|previous| previous.epoch == epoch).copied();
         // A client may send a new batch right after retrying its first one, while the batches in between are
         // still unanswered, so any later sequence number counts.
-        let follows = |previous: &LastRefusal| match code {
+        let follows_refused_batch = |previous: &LastRefusal| match code {
             ErrorCode::UNKNOWN_PRODUCER_ID => is_at_or_after(first_sequence, previous.next),
             _ => previous.next == first_sequence,
         };
         // A retriable error is only remembered. A gap right after a refused batch gets that batch's error,
         // and any other gap is excused once per leader epoch.
         let (client_error, excused) = match previous {
-            _ if !gap => (code, previous.and_then(|previous| previous.excused)),
-            Some(previous) if follows(&previous) => (previous.code, previous.excused),
+            _ if !is_gap => (code, previous.and_then(|previous| previous.excused)),
+            Some(previous) if follows_refused_batch(&previous) => (previous.code, previous.excused),
             _ if epoch_if_no_appends.is_some()
                 && previous.and_then(|previous| previous.excused) != epoch_if_no_appends =>
             {

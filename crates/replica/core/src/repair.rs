@@ -91,15 +91,15 @@ impl<'a> ReplicaStatus<'a> {
     }
 
     /// Returns the other in-sync replicas.
-    fn others(&self) -> impl Iterator<Item = NodeId> + Clone {
+    fn other_isr_members(&self) -> impl Iterator<Item = NodeId> + Clone {
         self.replicas.iter().copied().filter(|node| *node != self.node && self.isr.contains(node))
     }
 
     /// True if the partition has a leader and enough in-sync replicas without this one.
-    fn can_spare(&self) -> bool {
+    fn can_spare_replica(&self) -> bool {
         // `min.insync.replicas`, but at most the number of other replicas, and at least one.
         let needed = self.min_isr.min(self.replicas.len().saturating_sub(1)).max(1);
-        self.leader != NO_LEADER && self.others().count() >= needed
+        self.leader != NO_LEADER && self.other_isr_members().count() >= needed
     }
 
     /// True if the partition has a leader, and this replica comes first in the assignment among several that
@@ -114,8 +114,8 @@ impl<'a> ReplicaStatus<'a> {
     /// followers.
     fn source(&self, tried: usize) -> Option<NodeId> {
         match self.leader == self.node {
-            true => self.others().nth(tried),
-            false => (tried == 0 && self.can_spare()).then_some(self.leader),
+            true => self.other_isr_members().nth(tried),
+            false => (tried == 0 && self.can_spare_replica()).then_some(self.leader),
         }
     }
 }
@@ -165,7 +165,7 @@ pub struct Repair {
     has_resigned: bool,
     failures: u32,
     /// Number of sources that this attempt has found unhealthy.
-    tried: usize,
+    unhealthy_sources: usize,
     /// The leader at the last step, if the replica was ineligible then.
     last_leader: Option<NodeId>,
     /// Time at which the log of an unhealthy leader is verified again.
@@ -214,13 +214,13 @@ impl Repair {
             }
             // If the metadata still shows the replica as ineligible from an earlier attempt, that must not be
             // taken as the confirmation of the next request.
-            Stage::Unrepairable => match status.source(self.tried) {
+            Stage::Unrepairable => match status.source(self.unhealthy_sources) {
                 Some(source) if self.must_leave_isr || !status.is_ineligible => Step::VerifySource(source),
-                _ => self.fail(now),
+                _ => self.fail_attempt(now),
             },
             // It is too early for the controller to have processed this attempt's request, so the metadata
             // reflects an earlier attempt, whose request to become eligible again may still be in flight.
-            Stage::BecomingIneligible(_) if status.is_ineligible => self.fail(now),
+            Stage::BecomingIneligible(_) if status.is_ineligible => self.fail_attempt(now),
             Stage::BecomingIneligible(source) => {
                 self.stage = Stage::Leaving(source, now);
                 poll
@@ -231,7 +231,7 @@ impl Repair {
             Stage::Leaving(source, since)
                 if status.is_ineligible
                     && status.leader != source
-                    && status.can_spare()
+                    && status.can_spare_replica()
                     && now.since(since) < 2 * MAX_PAUSE_MS =>
             {
                 if now < self.reverify_at {
@@ -242,7 +242,7 @@ impl Repair {
             }
             // The replica is ineligible, the verified source leads, and enough replicas remain in sync.
             Stage::Leaving(source, _)
-                if status.is_ineligible && status.leader == source && status.can_spare() =>
+                if status.is_ineligible && status.leader == source && status.can_spare_replica() =>
             {
                 self.stage = Stage::Resyncing;
                 Step::Resync
@@ -250,12 +250,14 @@ impl Repair {
             // Two corrupt replicas have left the ISR, and too few remain for either to resync. If both
             // rejoined, every later attempt would end the same way, so the first one stays out and waits for
             // the other to rejoin.
-            Stage::Leaving(..) if self.has_failed() && status.has_precedence() && !status.can_spare() => {
+            Stage::Leaving(..)
+                if self.has_failed() && status.has_precedence() && !status.can_spare_replica() =>
+            {
                 let until = *self.other_replica_deadline.get_or_insert(now.plus(OTHER_REPLICA_WAIT_MS));
                 self.reverify_at = now;
-                if now < until { poll } else { self.fail(now) }
+                if now < until { poll } else { self.fail_attempt(now) }
             }
-            Stage::Leaving(..) => self.fail(now),
+            Stage::Leaving(..) => self.fail_attempt(now),
             Stage::Resyncing if status.has_loss => poll,
             Stage::Resyncing | Stage::Done => {
                 self.must_leave_isr = false;
@@ -268,8 +270,8 @@ impl Repair {
     /// pauses writes, because the corruption blocks consumers and the followers that must be in sync for a
     /// resync.
     fn should_resign(&self, status: &ReplicaStatus<'_>) -> bool {
-        let has_successor = status.others().next().is_some();
-        status.leader == status.node && (status.can_spare() || (self.has_failed() && has_successor))
+        let has_successor = status.other_isr_members().next().is_some();
+        status.leader == status.node && (status.can_spare_replica() || (self.has_failed() && has_successor))
     }
 
     /// Restarts the timeout of `Leaving` whenever the leader changes, because the new leader may be corrupt
@@ -286,11 +288,11 @@ impl Repair {
 
     /// Records the result of [`Step::Copy`].
     pub fn on_copy_result(&mut self, now: Millis, copied: RepairResult) {
-        self.tried = 0;
+        self.unhealthy_sources = 0;
         match copied {
             RepairResult::All => self.stage = Stage::Done,
             RepairResult::ContentDiffers => self.stage = Stage::Unrepairable,
-            RepairResult::NoCopy => drop(self.fail(now)),
+            RepairResult::NoCopy => drop(self.fail_attempt(now)),
         }
     }
 
@@ -306,7 +308,7 @@ impl Repair {
         } else if matches!(self.stage, Stage::Leaving(..)) {
             self.reverify_at = self.record_failure(now);
         } else {
-            self.tried += 1;
+            self.unhealthy_sources += 1;
         }
     }
 
@@ -319,7 +321,7 @@ impl Repair {
 
     /// Ends a failed attempt. The replica may rejoin the ISR until the next one, because the partition needs
     /// its intact records.
-    fn fail(&mut self, now: Millis) -> Step {
+    fn fail_attempt(&mut self, now: Millis) -> Step {
         let at = self.record_failure(now);
         self.stage = Stage::Copying(at);
         self.must_leave_isr = false;

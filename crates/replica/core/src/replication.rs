@@ -233,7 +233,7 @@ impl Leader {
     }
 
     /// See [`Partition::needs_local_sync`](crate::Partition::needs_local_sync).
-    pub(crate) fn is_alone(&self) -> bool {
+    pub(crate) fn needs_local_sync(&self) -> bool {
         self.isr.len() <= 1
             || self.awaited_sync.is_some()
             || self.pending.as_ref().is_some_and(|proposal| proposal.isr.len() <= 1)
@@ -310,7 +310,7 @@ impl Leader {
     }
 
     /// Proposes to add a replica to the ISR, if its last fetch qualifies it.
-    pub(crate) fn expand(&mut self, broker: NodeId, high_watermark: Offset) -> Option<IsrProposal> {
+    pub(crate) fn maybe_expand_isr(&mut self, broker: NodeId, high_watermark: Offset) -> Option<IsrProposal> {
         if self.pending.is_some() || self.isr.contains(&broker) {
             return None;
         }
@@ -375,21 +375,21 @@ impl Leader {
                 self.followers[index].stop_waiting();
             }
         }
-        if now < self.next_check { None } else { self.shrink(leader_end, now, lag_max_ms) }
+        if now < self.next_check { None } else { self.maybe_shrink_isr(leader_end, now, lag_max_ms) }
     }
 
     /// Proposes to remove in-sync replicas that lag behind.
-    fn shrink(&mut self, leader_end: Offset, now: Millis, lag_max_ms: i64) -> Option<IsrProposal> {
+    fn maybe_shrink_isr(&mut self, leader_end: Offset, now: Millis, lag_max_ms: i64) -> Option<IsrProposal> {
         self.next_check = now.plus((lag_max_ms / 2).max(1));
         if self.pending.is_some() {
             return None;
         }
-        let behind = |broker: &NodeId| {
+        let is_lagging = |broker: &NodeId| {
             self.followers.iter().any(|follower| {
                 follower.broker == *broker && !follower.is_caught_up(leader_end, now, lag_max_ms)
             })
         };
-        let isr: Vec<_> = self.isr.iter().copied().filter(|broker| !behind(broker)).collect();
+        let isr: Vec<_> = self.isr.iter().copied().filter(|broker| !is_lagging(broker)).collect();
         (isr.len() < self.isr.len()).then(|| self.propose(isr))
     }
 
@@ -423,10 +423,10 @@ impl Leader {
         match response {
             IsrResponse::Decided { leader_epoch, partition_epoch, isr } => {
                 let keeps_all = self.isr.iter().all(|member| isr.contains(member));
-                let newer = leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch;
+                let is_current = leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch;
                 // A smaller ISR takes effect only through the metadata, so its proposal stays pending. See
                 // `IsrResponse::Decided`.
-                if keeps_all && newer {
+                if keeps_all && is_current {
                     if proposal.isr == self.isr {
                         // The proposal only confirmed the sync, and the controller has answered it without
                         // removing a replica, so repeating it would change nothing.

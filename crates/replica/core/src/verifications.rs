@@ -15,17 +15,17 @@ use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 pub struct Verifications {
     /// Producer, its epoch, and the number of the verification.
     running: BTreeSet<(ProducerId, ProducerEpoch, u64)>,
-    last: u64,
+    last_number: u64,
     /// Number of the last verification before this broker resigned as the leader.
-    resigned: u64,
+    last_number_before_resigning: u64,
 }
 
 impl Verifications {
     /// Begins a verification, and returns its number.
     pub(crate) fn begin(&mut self, producer: ProducerId, epoch: ProducerEpoch) -> u64 {
-        self.last += 1;
-        self.running.insert((producer, epoch, self.last));
-        self.last
+        self.last_number += 1;
+        self.running.insert((producer, epoch, self.last_number));
+        self.last_number
     }
 
     /// Returns the result of a verification from the coordinator's answer: `NONE` permits the batch.
@@ -42,7 +42,9 @@ impl Verifications {
     ) -> ErrorCode {
         let is_valid = self.running.contains(&(producer, epoch, number));
         match coordinator_error {
-            ErrorCode::NONE if number <= self.resigned => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            ErrorCode::NONE if number <= self.last_number_before_resigning => {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+            }
             ErrorCode::NONE if !is_valid => ErrorCode::INVALID_TXN_STATE,
             coordinator_error => coordinator_error,
         }
@@ -69,7 +71,7 @@ impl Verifications {
     /// Makes all verifications invalid. Their numbers are not used again.
     pub(crate) fn clear(&mut self) {
         self.running.clear();
-        self.resigned = self.last;
+        self.last_number_before_resigning = self.last_number;
     }
 
     /// True if the producer has a valid verification.

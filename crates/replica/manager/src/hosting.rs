@@ -91,7 +91,7 @@ pub(crate) struct Hosting {
     /// Replicas whose removal is postponed because their disks hang.
     pending_removals: Vec<(Arc<Replica>, RemovalReason)>,
     /// Numbers of the directories that AlterReplicaLogDirs has chosen for replicas that do not exist yet.
-    preferred: HashMap<TopicPartition, usize>,
+    preferred_dirs: HashMap<TopicPartition, usize>,
     /// Registered brokers of the image.
     brokers: Brokers,
     /// Number of logs and future logs per directory, while an image is applied. New replicas go to the
@@ -118,7 +118,7 @@ impl Hosting {
             logs,
             pending_creations: HashSet::new(),
             pending_removals: Vec::new(),
-            preferred: HashMap::new(),
+            preferred_dirs: HashMap::new(),
             brokers: Brokers::default(),
             log_counts: Vec::new(),
             changes: PendingChanges::default(),
@@ -212,7 +212,7 @@ impl Hosting {
         proposing.into_iter().for_each(|id| self.components.alter_partition.propose(id));
         self.components.leaderless.add(leaderless);
         pending_leaders.into_iter().for_each(|leader| self.new_pending_leaders.add(leader));
-        self.components.fetchers.follow(following);
+        self.components.fetchers.follow_leaders(following);
     }
 
     /// Tries again to create the replicas that could not be created earlier.
@@ -224,7 +224,9 @@ impl Hosting {
         let topics: HashSet<_> = refused.iter().map(|name| &name.topic).collect();
         let image = self.components.registry.image();
         // Each topic is passed as its own previous state, so that existing replicas stay unchanged.
-        self.host(topics.into_iter().filter_map(|name| image.topic(name)).map(|topic| (Some(topic), topic)));
+        self.host_topics(
+            topics.into_iter().filter_map(|name| image.topic(name)).map(|topic| (Some(topic), topic)),
+        );
         self.components.registry.next_generation();
         self.report_changes();
     }
@@ -247,7 +249,9 @@ impl Hosting {
         // Configuration changes were skipped during the hang, so apply the settings of all topics.
         self.apply_topic_configs(&image, &image, true);
         // Without a previous state, the role of every partition is applied again.
-        self.host(topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)));
+        self.host_topics(
+            topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)),
+        );
         // Requests are served only from here on, because only now have former leaders learned that they were
         // replaced.
         dir.activity.set_state(DiskState::Healthy);
@@ -273,12 +277,12 @@ impl Hosting {
     fn apply_topics(&mut self, delta: &TopicsDelta) {
         self.remove_replicas(delta);
         let created = delta.created.iter().map(|topic| (None, topic));
-        self.host(created.chain(delta.changed.iter().map(|(before, topic)| (Some(before), topic))));
+        self.host_topics(created.chain(delta.changed.iter().map(|(before, topic)| (Some(before), topic))));
     }
 
     /// Creates and changes the replicas of topics. Each topic comes with its previous state, if it existed
     /// before.
-    fn host<'a>(&mut self, topics: impl Iterator<Item = (Option<&'a Arc<Topic>>, &'a Arc<Topic>)>) {
+    fn host_topics<'a>(&mut self, topics: impl Iterator<Item = (Option<&'a Arc<Topic>>, &'a Arc<Topic>)>) {
         self.log_counts.clear();
         let hosted: Vec<_> = topics.map(|(before, topic)| self.host_topic(before, topic)).collect();
         let mut loaded = Vec::new();
@@ -321,7 +325,7 @@ impl Hosting {
         let settings =
             topic_settings(&registry.config(), &topic.name, registry.image().topic_config(&topic.name));
         let traffic = hosted.as_ref().map(|topic| Arc::clone(&topic.traffic)).unwrap_or_default();
-        self.create_many(topic, hosted.as_deref(), &settings);
+        self.create_logs_in_parallel(topic, hosted.as_deref(), &settings);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (number, assigned) in topic.iter() {
             let existing = hosted.as_ref().and_then(|topic| topic.partition(number)).cloned();
@@ -368,10 +372,10 @@ impl Hosting {
 
     /// Reports the log's directory to the controller if the controller has assigned another one.
     fn check_dir(&self, replica: &Replica, assigned: &Assigned) {
-        let here = replica.reported_dir();
+        let reported_dir = replica.reported_dir();
         let assigned = assigned.directory_of(self.components.registry.node);
-        let (Some(here), Some(assigned)) = (here, assigned) else { return };
-        if here == assigned || replica.is_offline() {
+        let (Some(reported_dir), Some(assigned)) = (reported_dir, assigned) else { return };
+        if reported_dir == assigned || replica.is_offline() {
             return;
         }
         let future = replica.with(|state| state.future.clone());
@@ -389,7 +393,7 @@ impl Hosting {
         let leads = assigned.leader == self.components.registry.node;
         let node = self.components.registry.node;
         replica.with(|state| {
-            state.is_adding_replica = assigned.adding_replicas_catching_up().any(|one| one == node);
+            state.is_adding_replica = assigned.adding_replicas_catching_up().any(|adding| adding == node);
             state.is_eligible = assigned.is_eligible(node);
         });
         let is_closed = before.has_loss && replica.location().reader.loss_description().is_some();
@@ -399,7 +403,7 @@ impl Hosting {
             replica.on(Event::Follow { leader: NO_LEADER, leader_epoch });
         } else if leads {
             let is_new = before.leader != assigned.leader;
-            let term = self.term(replica, assigned, settings);
+            let term = self.leader_term(replica, assigned, settings);
             if is_new && term.recovering && assigned.replicas.len() > 1 {
                 self.changes.unclean.push(replica.name.clone());
             }

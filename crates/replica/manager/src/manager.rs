@@ -131,9 +131,9 @@ impl ReplicaManager {
     }
 
     fn start_threads(&self) -> std::io::Result<()> {
-        for (dir, upkeep) in self.components.dirs.opened().iter().zip(&self.schedulers) {
-            upkeep.start()?;
-            upkeep.retention.start()?;
+        for (dir, scheduler) in self.components.dirs.opened().iter().zip(&self.schedulers) {
+            scheduler.start()?;
+            scheduler.retention.start()?;
             flusher::start(dir, Arc::clone(&self.components.registry))?;
             scrub::start(dir, &self.components)?;
         }
@@ -449,7 +449,7 @@ impl ReplicaManager {
     /// each response with [`on_isr_response`](Self::on_isr_response).
     #[must_use]
     pub fn take_isr_proposals(&self) -> Vec<(TopicPartitionId, IsrProposal)> {
-        self.components.alter_partition.take()
+        self.components.alter_partition.take_proposals()
     }
 
     /// Reports the controller's response to a proposal.
@@ -509,7 +509,8 @@ impl ReplicaManager {
     #[must_use]
     pub fn is_dir_offline(&self, path: &Path) -> bool {
         let is_online = self.components.dirs.online().any(|dir| dir.path().as_os_str() == path.as_os_str());
-        !is_online && self.components.dirs.at(path).is_err_and(|code| code == ErrorCode::KAFKA_STORAGE_ERROR)
+        !is_online
+            && self.components.dirs.by_path(path).is_err_and(|code| code == ErrorCode::KAFKA_STORAGE_ERROR)
     }
 
     /// True if the log directory with this path gets no new replicas (KIP-1066).
@@ -584,17 +585,17 @@ impl ReplicaManager {
     /// background thread calls it; tests with their own clock can call it, too.
     pub fn run_scheduled_jobs(&self, now: Millis) -> Duration {
         watchdog::handle_failed_dirs(&self.components);
-        self.schedulers.iter().map(|upkeep| upkeep.run(now)).min().unwrap_or_default()
+        self.schedulers.iter().map(|scheduler| scheduler.run(now)).min().unwrap_or_default()
     }
 
     /// Schedules the next retention check as soon as possible, without waiting for it.
     pub fn check_retention_soon(&self) {
-        self.schedulers.iter().for_each(|upkeep| upkeep.retention.check_soon());
+        self.schedulers.iter().for_each(|scheduler| scheduler.retention.check_soon());
     }
 
     /// Deletes old segments now, as the periodic check does. Tests with their own clock can call it.
     pub fn delete_old_segments(&self) {
-        self.schedulers.iter().for_each(|upkeep| upkeep.retention.check_now());
+        self.schedulers.iter().for_each(|scheduler| scheduler.retention.check_now());
     }
 
     /// Compacts all logs that are due, as the cleaner threads do. Tests with their own clock can call it.
@@ -613,9 +614,9 @@ impl ReplicaManager {
 
     /// Writes all checkpoints now, including Kafka's checkpoint files.
     pub fn checkpoint(&self) {
-        for upkeep in &self.schedulers {
-            upkeep.checkpoint_logs();
-            upkeep.checkpoint_high_watermarks();
+        for scheduler in &self.schedulers {
+            scheduler.checkpoint_logs();
+            scheduler.checkpoint_high_watermarks();
         }
     }
 }

@@ -63,16 +63,17 @@ pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Opti
     let mut error = None;
     // Begin with the newest snapshot, or else with the producer state that was saved for the log start. If
     // the chosen one is corrupt, replay the whole log into an empty table.
-    let mut at_start = || reader.producers_at_start().map_err(|failure| error = Some(failure)).ok()?;
-    let snapshot = log.producer_snapshot().or_else(|| Some((reader.log_start(), at_start()?)));
+    let mut snapshot_at_log_start =
+        || reader.producers_at_start().map_err(|failure| error = Some(failure)).ok()?;
+    let snapshot = log.producer_snapshot().or_else(|| Some((reader.log_start(), snapshot_at_log_start()?)));
     let restored = snapshot.and_then(|(offset, bytes)| Some((offset, from_snapshot(&bytes)?)));
     let (from, mut producers) = restored.unwrap_or((reader.log_start(), ProducerTable::default()));
-    let mut next = from.max(reader.log_start());
-    let mut batches = reader.batches_from(next);
+    let mut next_offset = from.max(reader.log_start());
+    let mut batches = reader.batches_from(next_offset);
     while let Some(batch) = batches.next() {
         match batch {
             Ok(batch) => {
-                next = batch.header.next_offset();
+                next_offset = batch.header.next_offset();
                 replay_batch(&mut producers, &batch.header, Some(&batch));
                 memory.count(&mut producers, &mut reservation);
             }
@@ -81,12 +82,12 @@ pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Opti
                 // Continue after the corrupt range. If no such range is known, the rest of the log cannot be
                 // read.
                 let Some(corruption) =
-                    reader.corruption().into_iter().find(|corruption| corruption.offsets.end > next)
+                    reader.corruption().into_iter().find(|corruption| corruption.offsets.end > next_offset)
                 else {
                     break;
                 };
-                next = corruption.offsets.end;
-                batches = reader.batches_from(next);
+                next_offset = corruption.offsets.end;
+                batches = reader.batches_from(next_offset);
             }
             Err(ReadError::OutOfRange { .. }) => break,
         }

@@ -306,7 +306,7 @@ impl FetchContext {
                 }
             }
             drop(reads);
-            let in_time = !is_unchanged || poll.until(deadline).await;
+            let in_time = !is_unchanged || poll.wait_until(deadline).await;
             if let Some(session) = params.mode.session() {
                 let (unread, now_watched) = session.partitions_to_reread()?;
                 requested = unread;

@@ -197,7 +197,7 @@ impl Session {
             let cached = self.slots[slot].take().expect("a key has a partition");
             self.name_bytes -= cached.request.key.topic.len();
             self.unread.remove(&cached.read_position);
-            self.changes.forget(slot);
+            self.changes.unsubscribe(slot);
             self.free_slots.push(slot);
         }
     }
@@ -272,7 +272,7 @@ impl Session {
     /// Reports a change, as the partition's replica does.
     #[cfg(test)]
     pub(super) fn report(&self, key: &PartitionKey) {
-        self.by_key.get(key).into_iter().for_each(|slot| self.changes.add(*slot));
+        self.by_key.get(key).into_iter().for_each(|slot| self.changes.mark_changed(*slot));
     }
 }
 

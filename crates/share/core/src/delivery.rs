@@ -169,7 +169,7 @@ impl SharePartition {
     pub fn configure(&mut self, settings: Arc<DeliverySettings>) {
         if settings.orders_keys != self.keys.is_some() {
             self.keys = settings.orders_keys.then(Keys::default);
-            self.records.update(ALL, |entry| entry.is_blocked.then(|| entry.blocked(false)));
+            self.records.update(ALL, |entry| entry.is_blocked.then(|| entry.with_blocked(false)));
         }
         self.settings = settings;
     }
@@ -223,7 +223,7 @@ impl SharePartition {
     fn after_finishing(&mut self, finished: &[Range<Offset>]) {
         if let Some(keys) = &mut self.keys {
             for next in finished.iter().flat_map(|offsets| keys.remove(offsets.clone())) {
-                self.records.update(next..next + 1, |entry| Some(entry.blocked(false)));
+                self.records.update(next..next + 1, |entry| Some(entry.with_blocked(false)));
             }
         }
         self.records.drop_finished();

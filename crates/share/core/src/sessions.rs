@@ -101,12 +101,13 @@ impl Sessions {
         // Compute the new size before changing anything, so that a rejected request leaves the session as it
         // was. A request that opens a session keeps none of the member's previous partitions.
         let none = BTreeSet::new();
-        let old = self.sessions.get(member).map_or(&none, |session| &session.partitions);
-        let (kept, forgotten) = if fetch.epoch == OPEN { (&none, &none) } else { (old, fetch.forgotten) };
+        let old_partitions = self.sessions.get(member).map_or(&none, |session| &session.partitions);
+        let (kept, forgotten) =
+            if fetch.epoch == OPEN { (&none, &none) } else { (old_partitions, fetch.forgotten) };
         let added: Vec<_> =
             fetch.listed.difference(kept).filter(|id| !forgotten.contains(id)).copied().collect();
         let size = kept.len() + added.len() - forgotten.intersection(kept).count();
-        let total_partitions = self.partitions - old.len() + size;
+        let total_partitions = self.partitions - old_partitions.len() + size;
         let is_full =
             fetch.epoch == OPEN && !self.sessions.contains_key(member) && self.sessions.len() >= max_sessions;
         if is_full || size > SESSION_PARTITIONS || total_partitions * PARTITION_BYTES > max_bytes {
@@ -128,7 +129,7 @@ impl Sessions {
         let request = session.request;
         Ok(SessionPartitions {
             partitions,
-            is_first: fetch.epoch == OPEN && self.of_group(&member.group).nth(1).is_none(),
+            is_first: fetch.epoch == OPEN && self.members_of_group(&member.group).nth(1).is_none(),
             request,
         })
     }
@@ -136,7 +137,7 @@ impl Sessions {
     /// True if a member of the group has a session.
     #[must_use]
     pub fn has_group(&self, group: &Arc<str>) -> bool {
-        self.of_group(group).next().is_some()
+        self.members_of_group(group).next().is_some()
     }
 
     /// Continues a session for ShareAcknowledge. With [`CLOSE`], only checks that it exists.
@@ -184,7 +185,7 @@ impl Sessions {
         SessionCounts { sessions: self.sessions.len(), partitions: self.partitions }
     }
 
-    fn of_group(&self, group: &Arc<str>) -> impl Iterator<Item = &Member> {
+    fn members_of_group(&self, group: &Arc<str>) -> impl Iterator<Item = &Member> {
         let first = Member { group: group.clone(), id: "".into() };
         self.sessions
             .range(first..)

@@ -91,11 +91,12 @@ impl DeadLetterWriter {
             // poll watches as a consumer (`false`), and its byte threshold is too high for appends to end it.
             let download = LongPoll::new(usize::MAX);
             let _ = download.watch(source, &source.view(), false);
-            let built = block_in_place(|| fill(LetterBatchBuilder::new(context, letters, limits), source));
+            let built =
+                block_in_place(|| fill_batch(LetterBatchBuilder::new(context, letters, limits), source));
             // `None` means that the first record is still being downloaded. Wait for it, and build the batch
             // again.
             let Some(built) = built.map_err(failed)? else {
-                if !download.until(Instant::now() + DOWNLOAD_TIMEOUT).await {
+                if !download.wait_until(Instant::now() + DOWNLOAD_TIMEOUT).await {
                     return Err(failed(
                         "the download from remote storage timed out. Check the bucket".into(),
                     ));
@@ -110,7 +111,7 @@ impl DeadLetterWriter {
             let error = written.map_err(|error| failed(error.to_string()))?;
             // The leader can still find the batch too large, because its compression can enlarge the batch
             // and its defaults can differ from this broker's.
-            match (error, limits.below(&built)) {
+            match (error, limits.lowered_after(&built)) {
                 (ErrorCode::NONE, _) => return Ok(built.end),
                 (ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE, Some(lower)) => {
                     limits = lower
@@ -144,14 +145,17 @@ impl DeadLetterWriter {
     fn limits(&self, target: &Target) -> Limits {
         let request = usize::try_from(self.replicas.config().sockets.request_max_bytes).unwrap_or(usize::MAX);
         let topic = target.config.max_message_bytes.min(target.config.segment_bytes as usize);
-        let single = topic.min(request.saturating_sub(REQUEST_OVERHEAD));
-        Limits { several: single.min(MAX_BATCH_BYTES), single }
+        let single_letter_bytes = topic.min(request.saturating_sub(REQUEST_OVERHEAD));
+        Limits { several_letters_bytes: single_letter_bytes.min(MAX_BATCH_BYTES), single_letter_bytes }
     }
 }
 
 /// Fills a batch with the records of `source`. Blocks on disk I/O. Returns `None` if the first record is
 /// still being downloaded from remote storage.
-fn fill(mut letters: LetterBatchBuilder<'_>, source: &Replica) -> Result<Option<EncodedLetters>, String> {
+fn fill_batch(
+    mut letters: LetterBatchBuilder<'_>,
+    source: &Replica,
+) -> Result<Option<EncodedLetters>, String> {
     let unreadable =
         |error: ErrorCode| format!("the records cannot be read ({error}). See this broker's other errors");
     let first = letters.next_offset();

@@ -140,7 +140,7 @@ impl Deliveries {
         // An administrator may have reset the offsets while the group was empty, so verify the loaded share
         // partitions against the share coordinator before the first member gets records.
         if selection.is_first {
-            each(&self.loaded_of_group(&member.group), LoadedSharePartition::check_state);
+            for_each_time_sliced(&self.loaded_of_group(&member.group), LoadedSharePartition::check_state);
         }
         Ok(selection)
     }
@@ -236,7 +236,7 @@ impl Deliveries {
     }
 
     pub(crate) fn release_all(&self, member: &Member) {
-        each(&self.loaded_of_group(&member.group), |loaded| loaded.release_all(&member.id));
+        for_each_time_sliced(&self.loaded_of_group(&member.group), |loaded| loaded.release_all(&member.id));
     }
 
     /// Returns the replica of a partition that this broker leads.
@@ -270,6 +270,9 @@ impl Deliveries {
 }
 
 /// Calls `step` for each share partition, without blocking the async runtime if that takes long.
-fn each(share_partitions: &[Arc<LoadedSharePartition>], step: impl FnMut(&Arc<LoadedSharePartition>)) {
+fn for_each_time_sliced(
+    share_partitions: &[Arc<LoadedSharePartition>],
+    step: impl FnMut(&Arc<LoadedSharePartition>),
+) {
     TimeSlice::begin().for_each(share_partitions, step);
 }

@@ -52,7 +52,7 @@ pub(crate) struct UnpackedBatch {
 
 impl UnpackedBatch {
     /// Unpacks the records from `from` on, as far as they fit into `max_bytes`. `None` if one is malformed.
-    pub(crate) fn of(batch: &Batch, from: Offset, max_bytes: usize) -> Option<Self> {
+    pub(crate) fn unpack(batch: &Batch, from: Offset, max_bytes: usize) -> Option<Self> {
         let mut unpacked = Self { offsets: from..batch.header.next_offset(), pages: Vec::new(), bytes: 0 };
         let mut page = builder(&batch.header, from);
         each_record(batch, |record| {
@@ -122,29 +122,29 @@ pub(crate) fn excerpt(header: &BatchHeader, sources: &[Batch], wanted: &[Range<O
 pub(crate) fn join(mut excerpts: &[Batch]) -> Vec<bytes::Bytes> {
     let mut joined = Vec::new();
     while let Some(first) = excerpts.first() {
-        let fits = |next: &&Batch| {
+        let is_compatible = |next: &&Batch| {
             next.header.partition_leader_epoch == first.header.partition_leader_epoch
                 && append_time(&next.header) == append_time(&first.header)
                 && next.header.last_offset() - first.header.base_offset <= i32::MAX.into()
         };
         // Split off the leading excerpts that can share one header.
-        let same;
-        (same, excerpts) = excerpts.split_at(excerpts.iter().take_while(fits).count());
-        let mut all = builder(&first.header, first.header.base_offset);
-        for excerpt in same {
+        let compatible;
+        (compatible, excerpts) = excerpts.split_at(excerpts.iter().take_while(is_compatible).count());
+        let mut joined_batch = builder(&first.header, first.header.base_offset);
+        for excerpt in compatible {
             each_record(excerpt, |record| {
-                all.append_copy(record);
+                joined_batch.append_copy(record);
                 true
             });
-            all = all.last_offset(excerpt.header.last_offset());
+            joined_batch = joined_batch.last_offset(excerpt.header.last_offset());
         }
-        joined.push(all.build());
+        joined.push(joined_batch.build());
     }
     joined
 }
 
-/// Calls `step` for each record until it returns false. `None` if a record is malformed or out of order.
-fn each_record(batch: &Batch, mut step: impl FnMut(&RecordView<'_>) -> bool) -> Option<()> {
+/// Calls `visit` for each record until it returns false. `None` if a record is malformed or out of order.
+fn each_record(batch: &Batch, mut visit: impl FnMut(&RecordView<'_>) -> bool) -> Option<()> {
     let mut records = batch.records().ok()?;
     let mut possible = batch.header.base_offset..batch.header.next_offset();
     while let Some(record) = records.try_next().ok()? {
@@ -152,7 +152,7 @@ fn each_record(batch: &Batch, mut step: impl FnMut(&RecordView<'_>) -> bool) -> 
             return None;
         }
         possible.start = record.offset + 1;
-        if !step(&record) {
+        if !visit(&record) {
             break;
         }
     }

@@ -124,7 +124,7 @@ impl Deliveries {
         self: &Arc<Self>,
         fetch: &Fetch,
     ) -> Result<Vec<(TopicPartitionId, PartitionDelivery)>, ErrorCode> {
-        let is_long = fetch.partitions.len() > FEW_PARTITIONS;
+        let has_many_partitions = fetch.partitions.len() > FEW_PARTITIONS;
         // The number of failed partitions in the first attempt, or `None` until that has run. The first
         // attempt does not register for wakeups, so a fetch that finds records immediately avoids that cost.
         let mut first_errors = None;
@@ -132,22 +132,22 @@ impl Deliveries {
             let poll = LongPoll::new(1);
             let changed = Arc::new(Notify::new());
             let mut loaded = pin!(self.load_scheduler.changed.notified());
-            let is_last = Instant::now() >= fetch.deadline;
-            let (is_loading, attempt) = block_in_place_if(is_long, || {
+            let is_past_deadline = Instant::now() >= fetch.deadline;
+            let (is_loading, attempt) = block_in_place_if(has_many_partitions, || {
                 // From the second attempt on, register for wakeups before looking for records, so that no
                 // change in between is missed.
                 let is_loading = first_errors.is_some() && {
                     loaded.as_mut().enable();
                     self.watch(fetch, &poll, &changed)
                 };
-                self.attempt(fetch, is_last).map(|attempt| (is_loading, attempt))
+                self.attempt(fetch, is_past_deadline).map(|attempt| (is_loading, attempt))
             })?;
             // Without records, all results are errors. They end the wait only if every partition has failed,
             // or if there are more of them than in the first attempt.
             let errors = attempt.results.len();
             let should_report_errors =
                 errors == fetch.partitions.len() || first_errors.is_some_and(|first| errors > first);
-            if attempt.has_records || should_report_errors || is_last {
+            if attempt.has_records || should_report_errors || is_past_deadline {
                 return Ok(attempt.results);
             }
             if first_errors.is_none() {
@@ -156,7 +156,7 @@ impl Deliveries {
                 ottla_service::yield_now().await;
             } else {
                 tokio::select! {
-                    _ = poll.until(fetch.deadline) => {}
+                    _ = poll.wait_until(fetch.deadline) => {}
                     () = changed.notified() => {}
                     () = loaded, if is_loading => {}
                 }
@@ -183,12 +183,13 @@ impl Deliveries {
     }
 
     /// Makes one pass over the partitions. Acquires nothing while fewer than `min_bytes` are available,
-    /// unless `is_last` says that the deadline has passed.
-    fn attempt(self: &Arc<Self>, fetch: &Fetch, is_last: bool) -> Result<Attempt, ErrorCode> {
+    /// unless `is_past_deadline` says that the deadline has passed.
+    fn attempt(self: &Arc<Self>, fetch: &Fetch, is_past_deadline: bool) -> Result<Attempt, ErrorCode> {
         lock(&self.sessions).check(&fetch.member, fetch.request)?;
         let slots: Vec<Slot> =
             fetch.partitions.iter().map(|id| self.slot(&fetch.member.group, *id)).collect();
-        let records_left = if is_last || has_bytes(&slots, fetch.min_bytes) { fetch.max_records } else { 0 };
+        let records_left =
+            if is_past_deadline || has_bytes(&slots, fetch.min_bytes) { fetch.max_records } else { 0 };
         let mut attempt = Attempt {
             records_left,
             bytes_left: fetch.max_bytes,
@@ -294,20 +295,21 @@ impl Deliveries {
             let keys = if is_hidden { None } else { request.keys_of(&offsets) };
             let keys = keys.map(|offsets| batches.keys(&batch, offsets)).transpose()?;
             let offered = OfferedBatch { offsets, is_hidden, keys };
-            let step = share_partition.deliver(|core| {
+            let offer_result = share_partition.deliver(|core| {
                 (core.offer(acquisition, request, &offered), core.next_batch_request(acquisition))
             });
             let has_acquired;
-            (has_acquired, next) = step.unwrap_or_default();
+            (has_acquired, next) = offer_result.unwrap_or_default();
             // Count the bytes that are read but not sent. Building an excerpt adds the bytes that it unpacks.
-            let mut unsent = if has_acquired { 0 } else { bytes };
+            let mut unsent_bytes = if has_acquired { 0 } else { bytes };
             if has_acquired {
                 let acquired = sends_excerpts.then(|| acquisition.acquired_from(offered.offsets.start));
-                let excerpt =
-                    acquired.and_then(|it| self.excerpt(&share_partition.replica, &batch, &it, &mut unsent));
+                let excerpt = acquired.and_then(|acquired_offsets| {
+                    self.excerpt(&share_partition.replica, &batch, &acquired_offsets, &mut unsent_bytes)
+                });
                 attempt.send(outgoing, batch, excerpt);
             }
-            attempt.spend(1 + unsent / UNSENT_BYTES);
+            attempt.spend(1 + unsent_bytes / UNSENT_BYTES);
             if let Some(keys) = offered.keys {
                 // If a huge batch has more keys, use up the budget, so that the next attempt reads them
                 // without waiting.

@@ -86,9 +86,9 @@ impl Deliveries {
     /// Forgets a share partition. The next fetch loads it again.
     pub(crate) fn clear_slot(&self, key: &ShareKey) {
         let mut slots = self.slots.write();
-        let Some(of_group) = slots.get_mut(&key.group) else { return };
-        of_group.remove(&key.partition);
-        if of_group.is_empty() {
+        let Some(group_slots) = slots.get_mut(&key.group) else { return };
+        group_slots.remove(&key.partition);
+        if group_slots.is_empty() {
             slots.remove(&key.group);
         }
     }
@@ -196,7 +196,7 @@ impl Deliveries {
     /// Reads the persisted state and builds the state machine from it. The request includes the log's leader
     /// epochs, from which the share coordinator detects state about records that the log has lost.
     async fn load(&self, key: &ShareKey, replica: &Replica) -> Result<SharePartition, ErrorCode> {
-        let (epoch, history) = replica.leader_epochs(LeaderEpochHistory::of)?;
+        let (epoch, history) = replica.leader_epochs(LeaderEpochHistory::from_epochs)?;
         let stored = self.read_state(key, replica, epoch, history).await?;
         let settings = self.settings(&key.group);
         let reset =

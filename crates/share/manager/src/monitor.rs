@@ -121,16 +121,16 @@ impl Deliveries {
             // A round runs if the leaderships differ from those of the last iteration, or if its time has
             // come.
             let is_round = last_leaderships.replace(leaderships) != Some(leaderships) || is_due;
-            let has_all = !is_round || self.add_keys(&finder, is_due, &mut keys).await;
+            let is_listing_complete = !is_round || self.add_keys(&finder, is_due, &mut keys).await;
             // This becomes false if anything must be retried before the next periodic round.
-            let mut is_settled = has_all;
+            let mut is_settled = is_listing_complete;
             let mut refreshes =
                 stream::iter(keys).map(|key| self.refresh_status(key)).buffer_unordered(AT_ONCE);
             while let Some(is_done) = refreshes.next().await {
                 is_settled &= is_done;
                 yield_now().await;
             }
-            if is_round && has_all {
+            if is_round && is_listing_complete {
                 *lock(&self.monitor.complete_for) = last_leaderships;
             }
             if !is_settled {
@@ -152,7 +152,7 @@ impl Deliveries {
         keys: &mut BTreeSet<ShareKey>,
     ) -> bool {
         let mut listed = BTreeSet::new();
-        let has_all = finder.add_keys(&mut listed).await;
+        let is_listing_complete = finder.add_keys(&mut listed).await;
         block_in_place(|| {
             let monitored: BTreeSet<_> = lock(&self.monitor.statuses).keys().cloned().collect();
             keys.extend(listed.symmetric_difference(&monitored).cloned());
@@ -160,7 +160,7 @@ impl Deliveries {
                 keys.extend(monitored);
             }
         });
-        has_all
+        is_listing_complete
     }
 
     /// True if [`statuses`](Self::statuses) may lack share partitions, because leaders have just changed.
@@ -247,12 +247,12 @@ impl Deliveries {
     fn drop_unused(&self) {
         // Without a size limit, only the batches that have been idle for too long are evicted.
         lock(&self.unpacked_cache).shrink(self.dependencies.clock.ticks(), usize::MAX);
-        let of_topic = |key: &ShareKey| (key.group.clone(), key.partition.topic);
-        let mut used: BTreeSet<_> = lock(&self.monitor.statuses).keys().map(of_topic).collect();
+        let group_and_topic = |key: &ShareKey| (key.group.clone(), key.partition.topic);
+        let mut used: BTreeSet<_> = lock(&self.monitor.statuses).keys().map(group_and_topic).collect();
         for (group, slots) in self.slots.read().iter() {
             used.extend(slots.keys().map(|partition| (group.clone(), partition.topic)));
         }
-        used.extend(lock(&self.monitor.needs_refresh).iter().map(of_topic));
-        lock(&self.dead_letter_counts).retain(|key, _| used.contains(&of_topic(key)));
+        used.extend(lock(&self.monitor.needs_refresh).iter().map(group_and_topic));
+        lock(&self.dead_letter_counts).retain(|key, _| used.contains(&group_and_topic(key)));
     }
 }

@@ -70,9 +70,9 @@ struct State {
     history: Option<(LeaderEpoch, LeaderEpochHistory)>,
     /// Acknowledgements that wait for the next write.
     unwritten: Vec<Confirmation>,
-    /// Fetches that wait until [`State::next_offset`] differs from `awaited`.
-    fetches: Vec<Weak<Notify>>,
-    awaited: Option<Offset>,
+    /// Fetches that wait until [`State::next_offset`] differs from `offset_seen_by_fetches`.
+    waiting_fetches: Vec<Weak<Notify>>,
+    offset_seen_by_fetches: Option<Offset>,
     /// The time for which the timer is set.
     timer: Option<Millis>,
     /// The time of the next check of the stored state. Fetches wait during checks.
@@ -111,8 +111,8 @@ impl LoadedSharePartition {
             core,
             history: None,
             unwritten: Vec::new(),
-            fetches: Vec::new(),
-            awaited: None,
+            waiting_fetches: Vec::new(),
+            offset_seen_by_fetches: None,
             timer: None,
             next_check: deliveries.dependencies.clock.ticks().plus(CHECK_INTERVAL_MS),
             wants_check: false,
@@ -140,8 +140,8 @@ impl LoadedSharePartition {
             state.timer = Some(deadline);
             self.deliveries.wake_at(&self.key, deadline);
         }
-        if !state.fetches.is_empty() && state.next_offset() != state.awaited {
-            let fetches = std::mem::take(&mut state.fetches);
+        if !state.waiting_fetches.is_empty() && state.next_offset() != state.offset_seen_by_fetches {
+            let fetches = std::mem::take(&mut state.waiting_fetches);
             drop(guard);
             wake(fetches);
         }
@@ -163,12 +163,12 @@ impl LoadedSharePartition {
             return false;
         };
         // Finished fetches are only removed when the list would have to reallocate.
-        if state.fetches.len() == state.fetches.capacity() {
-            state.fetches.retain(|fetch| fetch.strong_count() > 0);
+        if state.waiting_fetches.len() == state.waiting_fetches.capacity() {
+            state.waiting_fetches.retain(|fetch| fetch.strong_count() > 0);
         }
-        state.fetches.push(Arc::downgrade(fetch));
-        state.awaited = state.next_offset();
-        state.awaited.is_some()
+        state.waiting_fetches.push(Arc::downgrade(fetch));
+        state.offset_seen_by_fetches = state.next_offset();
+        state.offset_seen_by_fetches.is_some()
     }
 
     pub(crate) fn acknowledge(
@@ -254,11 +254,11 @@ impl LoadedSharePartition {
         let epoch = leader
             .filter(|leader| Arc::ptr_eq(leader, &self.replica))
             .map(|leader| leader.view().leader_epoch);
-        let stays = self.change(|state| {
+        let is_still_leader = self.change(|state| {
             state.core.configure(settings());
             epoch.is_some_and(|epoch| state.core.continue_in(epoch))
         });
-        if stays == Some(false) {
+        if is_still_leader == Some(false) {
             self.close(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
     }
@@ -279,7 +279,7 @@ impl LoadedSharePartition {
         self.deliveries.monitor.take_over(&self.key);
         self.deliveries.clear_slot(&self.key);
         confirm(state.unwritten, Err(error));
-        wake(state.fetches);
+        wake(state.waiting_fetches);
     }
 
     pub(crate) fn backlog(&self) -> Option<Backlog> {

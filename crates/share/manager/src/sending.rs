@@ -122,7 +122,7 @@ impl Deliveries {
             // The excerpt gets a new checksum, which must not hide corruption of the stored batch.
             batch.verify_crc().ok()?;
             let unpacked =
-                UnpackedBatch::of(batch, acquired.first()?.start, MAX_UNPACKED.min(max_bytes / 2))?;
+                UnpackedBatch::unpack(batch, acquired.first()?.start, MAX_UNPACKED.min(max_bytes / 2))?;
             let sources = unpacked.pages_with(acquired).unwrap_or(slice::from_ref(batch));
             Some((excerpt(header, sources, acquired), unpacked))
         };

@@ -87,16 +87,16 @@ impl Deliveries {
             all.extend(loaded.backlog().map(|it| (loaded.key.clone(), (loaded.replica.clone(), Ok(it)))));
         }
         let letters = lock(&self.dead_letter_counts).clone();
-        let mut of_topics = BTreeMap::<_, i64>::new();
+        let mut letters_by_topic = BTreeMap::<_, i64>::new();
         for (key, count) in &letters {
-            *of_topics.entry((key.group.clone(), key.partition.topic)).or_default() += count;
+            *letters_by_topic.entry((key.group.clone(), key.partition.topic)).or_default() += count;
         }
         let statuses = all.into_iter().map(|(key, (replica, backlog))| QueueStatus {
             topic: replica.name().topic.clone(),
             load_error: backlog.as_ref().err().copied(),
             backlog: backlog.unwrap_or_default(),
             dead_letters: letters.get(&key).copied().unwrap_or(0),
-            dead_letters_of_topic: of_topics
+            dead_letters_of_topic: letters_by_topic
                 .get(&(key.group.clone(), key.partition.topic))
                 .copied()
                 .unwrap_or(0),
@@ -123,12 +123,13 @@ impl Deliveries {
         });
         let now = self.dependencies.clock.wall().0;
         // True if the group has read up to the last stable offset, and waits for an open transaction.
-        let is_undecided = progress.settings.reads_committed && unread > 0 && end >= view.last_stable_offset;
+        let awaits_transaction =
+            progress.settings.reads_committed && unread > 0 && end >= view.last_stable_offset;
         Backlog {
             start,
             lag: progress.stats.open + unread,
             oldest_ms: progress.oldest.map_or(0, |(_, timestamp)| now.saturating_sub(timestamp).max(0)),
-            open_transaction_offset: is_undecided.then_some(view.last_stable_offset),
+            open_transaction_offset: awaits_transaction.then_some(view.last_stable_offset),
             progress,
         }
     }

@@ -142,8 +142,8 @@ impl ProducerTable {
     /// Returns the producers with open transactions, each with the epoch to use for a synthetic abort marker
     /// (one that no transaction coordinator has sent).
     pub fn open_transaction_producers(&self) -> impl Iterator<Item = (ProducerId, ProducerEpoch)> {
-        let open = self.iter().filter(|(_, one)| one.transaction_start().is_some());
-        open.map(|(id, one)| (id, one.epoch().max(0)))
+        let open = self.iter().filter(|(_, state)| state.transaction_start().is_some());
+        open.map(|(id, state)| (id, state.epoch().max(0)))
     }
 
     /// Returns the number of known producers.
@@ -352,8 +352,9 @@ impl ProducerTable {
     pub fn at_local_start(&self, offset: Offset, aborted: &[AbortedTransaction]) -> Self {
         let mut table = self.before(offset);
         let open = self.transactions.open.iter().map(|(first, producer)| (*first, *producer));
-        let ends_later = aborted.iter().filter(|one| one.last_offset >= offset);
-        let spanning = open.chain(ends_later.map(|one| (one.first_offset, one.producer_id)));
+        let ends_later = aborted.iter().filter(|transaction| transaction.last_offset >= offset);
+        let spanning =
+            open.chain(ends_later.map(|transaction| (transaction.first_offset, transaction.producer_id)));
         for (first, producer) in spanning.filter(|(first, _)| *first < offset) {
             let mut state = table.get(producer).unwrap_or_else(|| ProducerState::new(-1));
             state.transaction_start = Some(first);

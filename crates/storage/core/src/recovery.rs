@@ -124,8 +124,8 @@ pub fn plan_recovery(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> Re
 }
 
 /// Returns the number of leading segments that belong to the log, and the ranges of missing offsets among
-/// them. `end` is the offset that the previous segments have reached, and `missing` the first one that the
-/// log needs after them.
+/// them. `end` is the offset that the previous segments have reached, and `first_needed` the first one that
+/// the log needs after them.
 fn usable_segments(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> (usize, Vec<Range<Offset>>) {
     let mut end = Offset::MIN;
     let mut after_torn = false;
@@ -134,20 +134,20 @@ fn usable_segments(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> (usi
         // A power failure has brought back a file that a truncation had removed. It begins within the
         // previous segment, and has no valid batch.
         let overlaps = segment.base < end && segment.torn && segment.empty;
-        let missing = end.max(expected.start);
+        let first_needed = end.max(expected.start);
         // Offsets are missing before this segment. After a torn write, no such gap is legitimate.
-        let is_gap =
-            segment.base > missing && (after_torn || !is_legitimate_gap(expected, missing, segment.base));
+        let is_gap = segment.base > first_needed
+            && (after_torn || !is_legitimate_gap(expected, first_needed, segment.base));
         // The previous segment ends in a torn write, which matters only after the log start.
-        let is_torn = after_torn && segment.base > expected.start;
+        let follows_torn_write = after_torn && segment.base > expected.start;
         // If everything from here on was unsynced, a torn write or a gap is an effect of the crash, and ends
         // the log. Otherwise the gap is recorded as lost offsets.
-        let may_truncate = missing >= expected.synced;
-        if overlaps || may_truncate && (is_torn || is_gap && expected.gaps == GapPolicy::Known) {
+        let may_truncate = first_needed >= expected.synced;
+        if overlaps || may_truncate && (follows_torn_write || is_gap && expected.gaps == GapPolicy::Known) {
             return (index, gaps);
         }
         if is_gap {
-            gaps.push(missing..segment.base);
+            gaps.push(first_needed..segment.base);
         }
         end = end.max(segment.end);
         after_torn = segment.torn;

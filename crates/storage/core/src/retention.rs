@@ -78,22 +78,24 @@ impl RetentionLog<'_> {
             delete_count += 1;
         }
         if limits.ms >= 0 {
-            delete_count =
-                self.end_of_old(delete_count, |segment| now.0.saturating_sub(segment.newest.0) > limits.ms);
+            delete_count = self.first_unexpired_index(delete_count, |segment| {
+                now.0.saturating_sub(segment.newest.0) > limits.ms
+            });
         }
         debug_assert!(
-            delete_count == 0 || self.end_of(delete_count - 1) <= self.high_watermark.max(self.log_start),
+            delete_count == 0
+                || self.segment_end(delete_count - 1) <= self.high_watermark.max(self.log_start),
             "records at or after the high watermark are never deleted"
         );
         (delete_count > 0).then(|| ExpiredSegments {
-            log_start: self.end_of(delete_count - 1).max(self.log_start),
+            log_start: self.segment_end(delete_count - 1).max(self.log_start),
             roll: delete_count == self.segments.len(),
         })
     }
 
     /// Decides which segments of a tiered log to delete from the local disk at time `now` (KIP-405). `limits`
     /// are the local retention limits, and `log_start` means the local log start, both in `self` and in the
-    /// result. Only segments that end at or before `copied_end`, the end of the uploaded data, are deleted.
+    /// result. Only segments that end at or before `uploaded_end`, the end of the uploaded data, are deleted.
     ///
     /// An expired active segment is rolled once all other segments can be deleted, so that it can be
     /// uploaded.
@@ -101,16 +103,16 @@ impl RetentionLog<'_> {
         &self,
         limits: RetentionLimits,
         now: Millis,
-        copied_end: Offset,
+        uploaded_end: Offset,
     ) -> Option<ExpiredSegments> {
         // Retention never deletes past the high watermark, so lowering it protects the segments that are not
         // uploaded yet.
-        let high_watermark = self.high_watermark.min(copied_end.max(self.log_start));
-        let copied = Self { high_watermark, ..*self }.expired(limits, now);
-        let log_start = copied.map_or(self.log_start, |expired| expired.log_start);
+        let high_watermark = self.high_watermark.min(uploaded_end.max(self.log_start));
+        let deletable_uploads = Self { high_watermark, ..*self }.expired(limits, now);
+        let log_start = deletable_uploads.map_or(self.log_start, |expired| expired.log_start);
         let is_last = self.segments.last().is_some_and(|active| active.base <= log_start);
         let roll = is_last && self.expired(limits, now).is_some_and(|expired| expired.roll);
-        (roll || copied.is_some()).then_some(ExpiredSegments { log_start, roll })
+        (roll || deletable_uploads.is_some()).then_some(ExpiredSegments { log_start, roll })
     }
 
     /// Returns the oldest non-empty segment at or after the log start, if a timestamp in the future prevents
@@ -131,7 +133,7 @@ impl RetentionLog<'_> {
     /// Compaction can leave empty segments, whose age is that of their files. Here, a recent empty segment
     /// does not prevent the deletion of expired segments after it. In Kafka it does, so Kafka's result
     /// depends on whether compaction or retention runs first.
-    fn end_of_old(&self, first: usize, is_old: impl Fn(&RetentionSegment) -> bool) -> usize {
+    fn first_unexpired_index(&self, first: usize, is_old: impl Fn(&RetentionSegment) -> bool) -> usize {
         let segments = (first..).map_while(|number| Some((number, self.deletable(number)?)));
         let without_new_records = segments.take_while(|(_, segment)| is_old(segment) || segment.size == 0);
         without_new_records.filter(|(_, segment)| is_old(segment)).last().map_or(first, |(last, _)| last + 1)
@@ -142,10 +144,11 @@ impl RetentionLog<'_> {
     fn deletable(&self, number: usize) -> Option<&RetentionSegment> {
         let segment = self.segments.get(number)?;
         let is_active = number + 1 == self.segments.len();
-        (self.end_of(number) <= self.high_watermark && !(is_active && segment.size == 0)).then_some(segment)
+        (self.segment_end(number) <= self.high_watermark && !(is_active && segment.size == 0))
+            .then_some(segment)
     }
 
-    fn end_of(&self, segment: usize) -> Offset {
+    fn segment_end(&self, segment: usize) -> Offset {
         self.segments.get(segment + 1).map_or(self.log_end, |next| next.base)
     }
 }

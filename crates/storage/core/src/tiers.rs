@@ -86,7 +86,7 @@ impl SegmentEndState {
         mut aborted: Vec<AbortedTransaction>,
     ) -> Self {
         let producers = producers.at_local_start(end, &aborted);
-        aborted.retain(|one| one.last_offset < end);
+        aborted.retain(|transaction| transaction.last_offset < end);
         let mut epochs = epochs.clone();
         epochs.truncate_to(end);
         Self { epochs, producers, aborted }
@@ -103,7 +103,7 @@ impl SegmentEndState {
 impl ProducerTable {
     /// Completes the list of `aborted` transactions for a `read_committed` fetch from a remote segment, so
     /// that the consumer skips all aborted records. The read ends at `read_end`, and the segment at
-    /// `copy_end`. This table must be that segment's [`SegmentEndState::producers`].
+    /// `segment_end`. This table must be that segment's [`SegmentEndState::producers`].
     ///
     /// A transaction is listed in the remote segment that has its abort marker, which can be a later one.
     /// That entry may be missing if the replica that uploaded the later segment had restarted its log at a
@@ -112,27 +112,29 @@ impl ProducerTable {
     ///
     /// This table still shows the transaction. Only segments below the last stable offset are uploaded, and
     /// committed transactions are not recorded as open, so every transaction that is open here was aborted.
-    /// Its marker's offset is unknown, so `copy_end` is used instead.
+    /// Its marker's offset is unknown, so `segment_end` is used instead.
     pub fn complete_aborted(
         &self,
-        copy_end: Offset,
+        segment_end: Offset,
         read_end: Offset,
         aborted: &mut Vec<AbortedTransaction>,
     ) {
         for (first_offset, producer_id) in self.open_before(read_end) {
-            if !aborted.iter().any(|one| one.first_offset == first_offset) {
+            if !aborted.iter().any(|transaction| transaction.first_offset == first_offset) {
                 // The new entry stands for an unknown marker offset, so drop this producer's entries that end
                 // at or after the end of the segment.
-                aborted.retain(|one| one.producer_id != producer_id || one.last_offset < copy_end);
+                aborted.retain(|transaction| {
+                    transaction.producer_id != producer_id || transaction.last_offset < segment_end
+                });
                 aborted.push(AbortedTransaction {
                     producer_id,
                     first_offset,
-                    last_offset: copy_end,
+                    last_offset: segment_end,
                     last_stable_offset: first_offset,
                 });
             }
         }
-        aborted.sort_by_key(|one| one.last_offset);
+        aborted.sort_by_key(|transaction| transaction.last_offset);
     }
 }
 

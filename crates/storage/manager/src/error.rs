@@ -189,7 +189,7 @@ impl StorageError {
     /// Returns `Ok` for a transient error (a full disk, or no file descriptors), and any other error
     /// unchanged. Steps that are optional or will be retried use it as
     /// `.or_else(StorageError::unless_temporary)`.
-    pub(crate) fn unless_temporary(self) -> Result<(), Self> {
+    pub(crate) fn ignore_if_temporary(self) -> Result<(), Self> {
         if self.is_temporary() { Ok(()) } else { Err(self) }
     }
 

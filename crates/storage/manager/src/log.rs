@@ -104,7 +104,7 @@ impl Log {
             return Ok(());
         }
         // The log start entry in the index store contains the topic id, so write it again.
-        let start = LogStart::of(&self.reader.state.read(), producers);
+        let start = LogStart::from_state(&self.reader.state.read(), producers);
         start.write(&self.reader)?;
         self.reader.shared.sync_store()?;
         self.reader.mark_dirty();
@@ -234,7 +234,7 @@ impl Log {
             // Write the leader epochs now, because this log will get no further checkpoint.
             checkpoint::write_epochs(&self.reader)?;
         }
-        checkpoint::leave_kafka_snapshot(&self.reader)?;
+        checkpoint::ensure_kafka_snapshot(&self.reader)?;
         shared.unregister(&self.reader);
         for segment in &self.reader.state.read().segments {
             segment.handle.close();

@@ -97,11 +97,11 @@ impl LogDir {
             flushes: options.flushes,
             verify_interval: options.verify_interval,
             files: FileCache::new(options.max_open_files),
-            tail: TailCache::new(options.tail_bytes),
+            tail_cache: TailCache::new(options.tail_bytes),
             read_ahead: options.read_ahead,
             write_behind: WriteBehind::default(),
             use_dontcache: AtomicBool::new(true),
-            direct: AtomicBool::new(true),
+            use_direct_io: AtomicBool::new(true),
             dirty: Mutex::default(),
             checkpointing: Mutex::default(),
             last_shutdown,
@@ -110,7 +110,7 @@ impl LogDir {
             previous_broker_epoch: broker_epoch,
             logs: Mutex::default(),
             sealed_indexes: Mutex::default(),
-            unsynced: Mutex::new(true),
+            store_unsynced: Mutex::new(true),
             deleter: Deleter::default(),
             name_counter: AtomicU32::new(0),
             dir_sync: SharedSync::default(),
@@ -247,7 +247,7 @@ impl LogDir {
         loss::missing(&self.shared, &present)?.into_iter().for_each(|log| loader.missing(log));
         if !self.shared.last_shutdown.was_ottla() {
             // Without checkpoints, the next startup could not tell gaps left by compaction from lost records.
-            self.checkpoint().map(drop).or_else(StorageError::unless_temporary)?;
+            self.checkpoint().map(drop).or_else(StorageError::ignore_if_temporary)?;
         }
         self.write_cleaned_offsets()?;
         self.shared.correct_loaded_high_watermarks()?;
@@ -263,7 +263,7 @@ impl LogDir {
                 (Some(first), Some(future)) if first.partition == location.partition => {
                     let from = self.shared.path.join(future);
                     tracing::warn!(path = %from.display(), "removing a second copy of the partition in this log dir");
-                    let unique = self.shared.unique(TopicId::ZERO);
+                    let unique = self.shared.unique_dir_suffix(TopicId::ZERO);
                     let to = self.shared.path.join(names::retired_dir(
                         &location.partition,
                         unique,
@@ -284,13 +284,13 @@ impl LogDir {
     /// tail cache then counts the buffer once for all its slices.
     #[must_use]
     pub fn pin(&self, bytes: usize) -> BufferPin {
-        self.shared.tail.pin(bytes)
+        self.shared.tail_cache.pin(bytes)
     }
 
     /// Returns the bytes that the tail cache keeps in memory.
     #[must_use]
     pub fn tail_bytes(&self) -> usize {
-        self.shared.tail.used()
+        self.shared.tail_cache.used()
     }
 
     /// Restores the marker of the last clean shutdown. Call this if startup is aborted before any partition
@@ -299,9 +299,9 @@ impl LogDir {
     /// # Errors
     /// [`StorageError`] if the disk or the store fails.
     pub fn restore_marker(&self) -> Result<(), StorageError> {
-        let SharedDir { path, store, last_shutdown: start, previous_broker_epoch, .. } = &*self.shared;
+        let SharedDir { path, store, last_shutdown, previous_broker_epoch, .. } = &*self.shared;
         let epoch = previous_broker_epoch.unwrap_or(-1);
-        match start {
+        match last_shutdown {
             LastShutdown::Clean => clean_shutdown::end(path, store, epoch),
             LastShutdown::KafkaClean => clean_shutdown::write_marker(path, epoch).map(drop),
             LastShutdown::Unclean | LastShutdown::KafkaUncleanOrUnknown => Ok(()),

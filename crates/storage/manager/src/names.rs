@@ -74,8 +74,9 @@ pub(crate) fn parse_deleted(name: &str) -> Option<TopicPartition> {
 pub(crate) fn is_stray_of(name: &str, partition: &TopicPartition, topic_id: u128) -> bool {
     let digits = name.strip_suffix("-stray").and_then(|rest| rest.rsplit('.').next());
     let unique = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok());
-    unique.is_some_and(|it| {
-        (it ^ topic_id).leading_zeros() >= 48 && retired_dir(partition, it, RetiredDirKind::Stray) == name
+    unique.is_some_and(|suffix_number| {
+        (suffix_number ^ topic_id).leading_zeros() >= 48
+            && retired_dir(partition, suffix_number, RetiredDirKind::Stray) == name
     })
 }
 
@@ -175,7 +176,7 @@ pub(crate) fn chunk_key(partition: &TopicPartition, base: Offset, chunk: u32) ->
 
 /// Range of all keys of a log in one key family: `s` for sealed indexes, `a` for chunks of the active one,
 /// `z` for aborted transactions.
-pub(crate) fn all_of(family: u8, partition: &TopicPartition) -> (Vec<u8>, Vec<u8>) {
+pub(crate) fn key_range(family: u8, partition: &TopicPartition) -> (Vec<u8>, Vec<u8>) {
     (key(family, partition, &[]), key(family, partition, &[0xff; 13]))
 }
 
@@ -222,7 +223,7 @@ mod tests {
     fn sorts_keys_by_log_segment_and_chunk() {
         let a = TopicPartition::new("t", 1);
         let b = TopicPartition::new("t", 11);
-        let (from, to) = all_of(b'a', &a);
+        let (from, to) = key_range(b'a', &a);
         for key in [chunk_key(&a, 0, 0), chunk_key(&a, i64::MAX, u32::MAX)] {
             assert!(from <= key && key < to);
         }

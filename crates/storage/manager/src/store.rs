@@ -198,7 +198,8 @@ impl Store {
         // too.
         let synced =
             (!refuses_writes.load(Ordering::Acquire)).then(|| sync_write_ahead_logs(path, &already_synced));
-        let Some(logs) = synced.filter(|it| !it.as_ref().is_err_and(StorageError::is_out_of_descriptors))
+        let Some(logs) =
+            synced.filter(|result| !result.as_ref().is_err_and(StorageError::is_out_of_descriptors))
         else {
             *synced_logs = Some(already_synced);
             return self.changes().commit_synced();

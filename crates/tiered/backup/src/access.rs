@@ -52,7 +52,7 @@ struct AccessSnapshot {
 }
 
 impl AccessSnapshot {
-    fn of(image: &Image) -> Self {
+    fn from_image(image: &Image) -> Self {
         Self { offset: image.position.offset, security: Arc::clone(&image.security) }
     }
 
@@ -130,12 +130,12 @@ impl AccessBackup {
         {
             return Err("the brokers' principal needs Describe on the cluster".to_owned());
         }
-        let committed = AccessSnapshot::of(&self.image.get());
+        let committed = AccessSnapshot::from_image(&self.image.get());
         if !same_acls_and_users(&before.security, &committed.security) {
             self.changed_after.fetch_max(before.position.offset, Ordering::Relaxed);
         }
         let changed_after = self.changed_after.load(Ordering::Relaxed);
-        let is_enough = |stored: &AccessSnapshot| {
+        let includes_change = |stored: &AccessSnapshot| {
             stored.includes(&committed, changed_after, self.image.get().position.offset)
         };
         let mut reader = self.reader.lock().await;
@@ -144,11 +144,11 @@ impl AccessBackup {
         if reader
             .last
             .as_ref()
-            .is_some_and(|(_, stored)| stored.offset >= committed.offset && is_enough(stored))
+            .is_some_and(|(_, stored)| stored.offset >= committed.offset && includes_change(stored))
         {
             return Ok(());
         }
-        reader.poll_until(incarnation, &is_enough, why).await;
+        reader.poll_until(incarnation, &includes_change, why).await;
         Ok(())
     }
 }
@@ -183,18 +183,18 @@ impl Reader {
         Ok(Self { bucket: bucket.read_only(), last: None })
     }
 
-    /// Polls the bucket until its state satisfies `is_enough`, and keeps the latest reason for the delay in
-    /// `why`.
+    /// Polls the bucket until its state satisfies `includes_change`, and keeps the latest reason for the
+    /// delay in `why`.
     async fn poll_until(
         &mut self,
         incarnation: TopicId,
-        is_enough: &(dyn Fn(&AccessSnapshot) -> bool + Sync),
+        includes_change: &(dyn Fn(&AccessSnapshot) -> bool + Sync),
         why: &mut String,
     ) {
         let mut pause = POLL_DELAY;
         loop {
             *why = match self.newest(incarnation).await {
-                Ok(Some(stored)) if is_enough(stored) => return,
+                Ok(Some(stored)) if includes_change(stored) => return,
                 Ok(_) => format!("the leader of {REMOTE_METADATA_TOPIC}-0 has not stored it. Check its log"),
                 Err(why) => why,
             };
@@ -219,7 +219,7 @@ impl Reader {
             name.check_format(&path, &object)?;
             let decoded = block_in_place(|| contents::decode_metadata(&name.decode(object)?));
             let (_, image, _) = decoded.map_err(|why| format!("{path} is corrupt: {why}"))?;
-            self.last = Some((path, AccessSnapshot::of(&image)));
+            self.last = Some((path, AccessSnapshot::from_image(&image)));
         }
         Ok(self.last.as_ref().map(|(_, stored)| stored))
     }

@@ -73,7 +73,7 @@ impl IdCeilings {
         let mut changed = Overrides::clone(&present);
         reservations.iter().for_each(|write| write.apply(&mut changed));
         Box::pin(async move {
-            let needed = &Ceiling::all_of(&changed)? - &Ceiling::all_of(&present)?;
+            let needed = &Ceiling::needed_for(&changed)? - &Ceiling::needed_for(&present)?;
             self.store(needed).await
         })
     }
@@ -87,7 +87,7 @@ impl IdCeilings {
 
     async fn follow_reservations(self: Arc<Self>, tiering: Arc<Tiering>, interval: Duration) {
         // Unreadable reservations were written by newer brokers, which store the ceilings for them.
-        let needed = |image: &Image| Ceiling::all_of(image.configs.broker_default()).unwrap_or_default();
+        let needed = |image: &Image| Ceiling::needed_for(image.configs.broker_default()).unwrap_or_default();
         let mut images = self.image.watch();
         let mut pause = FIRST_PAUSE;
         loop {
@@ -104,8 +104,8 @@ impl IdCeilings {
             } else {
                 pause = FIRST_PAUSE;
                 // Sleep until a reservation needs a new ceiling, or until it is time to check for lost ones.
-                let lacks_one = images.until(|image| !needed(image).is_subset(&self.stored.lock()));
-                let _ = timeout(interval, lacks_one).await;
+                let ceiling_is_missing = images.until(|image| !needed(image).is_subset(&self.stored.lock()));
+                let _ = timeout(interval, ceiling_is_missing).await;
             }
         }
     }

@@ -26,7 +26,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn of(config: &BrokerConfig) -> Self {
+    pub(crate) fn from_config(config: &BrokerConfig) -> Self {
         Self { inherited: preserved_topic_configs::inherited(&config.layers), guards: guards::of(config) }
     }
 
@@ -157,7 +157,7 @@ pub(crate) fn decode_starts(entries: &[Bytes]) -> Result<LogStarts, String> {
 }
 
 /// Raises the log start offset and the local log start offset of a partition. Neither ever decreases.
-pub(crate) fn raise(starts: &mut LogStarts, id: TopicPartitionId, remote: Range<Offset>) {
+pub(crate) fn raise_log_starts(starts: &mut LogStarts, id: TopicPartitionId, remote: Range<Offset>) {
     let current = starts.entry(id).or_default();
     *current = remote.start.max(current.start)..remote.end.max(current.end);
 }
@@ -244,7 +244,7 @@ pub(crate) mod tests {
     fn reads_starts_back() {
         let id = TopicPartitionId { topic: TopicId(Uuid::from_u128(9)), partition: 2 };
         let mut starts = LogStarts::new();
-        [7..8, 3..9].into_iter().for_each(|remote| raise(&mut starts, id, remote));
+        [7..8, 3..9].into_iter().for_each(|remote| raise_log_starts(&mut starts, id, remote));
         let entries = encode_starts(&starts);
         assert_eq!(decode_starts(&entries), Ok(LogStarts::from([(id, 7..9)])));
         assert!(decode_starts(&[entries[0].slice(1..)]).is_err());

@@ -161,10 +161,12 @@ impl Plan {
     /// Reports records that are missing at the start of partitions. They count as data loss unless retention
     /// could have deleted them.
     fn report_absent(&mut self) {
-        for (id, chain) in self.tiered_logs.iter().filter(|(_, chain)| !chain.absent.is_empty()) {
+        for (id, tiered_log) in
+            self.tiered_logs.iter().filter(|(_, tiered_log)| !tiered_log.absent.is_empty())
+        {
             let Some(topic) = self.backup.image.topic_by_id(id.topic) else { continue };
-            let first = chain.absent.start;
-            let last = chain.absent.end - 1;
+            let first = tiered_log.absent.start;
+            let last = tiered_log.absent.end - 1;
             let offsets = format!("offsets {first} to {last}");
             let name = format!("{}-{}", topic.name, id.partition);
             let RetentionLimits { ms, bytes } = self.retention_of(topic);
@@ -207,7 +209,7 @@ impl Plan {
         let in_records = self
             .tiered_logs
             .get(&id)
-            .map_or(self.compacted_logs.newest_epoch(id), |chain| chain.newest_epoch);
+            .map_or(self.compacted_logs.newest_epoch(id), |tiered_log| tiered_log.newest_epoch);
         in_records.max(in_metadata).max(in_commits)
     }
 

@@ -94,7 +94,7 @@ async fn run(deps: BackupDependencies) {
     loop {
         let mut pause = interval.min(RETRY);
         let at = deps.clock.wall();
-        let seen = early::UrgentMetadata::of(&deps.image.get());
+        let seen = early::UrgentMetadata::from_image(&deps.image.get());
         let incarnation = deps.replicas.image().topic(REMOTE_METADATA_TOPIC).map(|topic| topic.id);
         if let Some(incarnation) = incarnation {
             if state.incarnation != incarnation {
@@ -203,12 +203,13 @@ impl<'a> Round<'a> {
         let image = self.deps.replicas.image();
         let node = self.deps.replicas.node();
         // Sections that belong to one broker have no leader, so they are all written with epoch 0.
-        let settings = vec![block_in_place(|| contents::Settings::of(&self.deps.replicas.config())).encode()];
+        let settings =
+            vec![block_in_place(|| contents::Settings::from_config(&self.deps.replicas.config())).encode()];
         state.written.insert(
             BackupSection::Settings(node),
             self.store(BackupSection::Settings(node), 0, settings).await?,
         );
-        let starts = self.starts(&image, &mut state.starts).await?;
+        let starts = self.update_log_starts(&image, &mut state.starts).await?;
         state
             .written
             .insert(BackupSection::Starts(node), self.store(BackupSection::Starts(node), 0, starts).await?);
@@ -230,17 +231,21 @@ impl<'a> Round<'a> {
     }
 
     /// Brings the known log starts up to date, and returns their entries.
-    async fn starts(&self, image: &Image, cached: &mut Option<LogStarts>) -> Result<Vec<Bytes>, String> {
+    async fn update_log_starts(
+        &self,
+        image: &Image,
+        cached: &mut Option<LogStarts>,
+    ) -> Result<Vec<Bytes>, String> {
         let mut starts = match cached.take() {
             Some(starts) => starts,
-            None => self.earlier_starts().await?,
+            None => self.read_stored_log_starts().await?,
         };
         Ok(block_in_place(|| {
             starts.retain(|id, _| image.topic_by_id(id.topic).is_some());
             self.deps.replicas.each(|replica| {
                 let view = replica.view();
                 if view.is_leader && view.local_start > 0 && replica.settings().tiering.is_some() {
-                    contents::raise(&mut starts, replica.id(), view.log_start..view.local_start);
+                    contents::raise_log_starts(&mut starts, replica.id(), view.log_start..view.local_start);
                 }
             });
             contents::encode_starts(cached.insert(starts))
@@ -248,10 +253,10 @@ impl<'a> Round<'a> {
     }
 
     /// Reads the log start offsets that this broker wrote before its restart, from the newest intact object.
-    async fn earlier_starts(&self) -> Result<LogStarts, String> {
-        let part = BackupSection::Starts(self.deps.replicas.node());
+    async fn read_stored_log_starts(&self) -> Result<LogStarts, String> {
+        let section = BackupSection::Starts(self.deps.replicas.node());
         let mut names: Vec<BackupObjectName> =
-            self.listed.0.iter().copied().filter(|name| name.section == part).collect();
+            self.listed.0.iter().copied().filter(|name| name.section == section).collect();
         names.sort();
         while let Some(name) = names.pop() {
             if let Some(entries) = self.read(name).await?
@@ -335,17 +340,19 @@ impl<'a> Round<'a> {
         state: &mut WriterState,
     ) -> Result<(), String> {
         // If the cluster's metadata was rolled back, for example, it must not replace the newer backup.
-        if let Some(reason) = self.deps.owner.hold() {
+        if let Some(reason) = self.deps.owner.hold_reason() {
             return Err(format!("the metadata backup is not updated, because {reason}"));
         }
-        let settings = block_in_place(|| contents::Settings::of(&self.deps.replicas.config()));
+        let settings = block_in_place(|| contents::Settings::from_config(&self.deps.replicas.config()));
         let entries = block_in_place(|| contents::encode_metadata(&self.deps.cluster_id, image, &settings))?;
         // A client that changes ACLs or users waits for a newer object. One must therefore be written even if
         // the contents are unchanged, which happens if the change reverts one that was never backed up.
         let is_awaited = !Arc::ptr_eq(&state.security, &image.security);
-        for part in [BackupSection::MetadataCopy, BackupSection::Metadata] {
-            let before = if is_awaited { None } else { self.previously_written.get(&part).copied() };
-            state.written.insert(part, self.store_unless(before, part, epoch, entries.clone()).await?);
+        for section in [BackupSection::MetadataCopy, BackupSection::Metadata] {
+            let before = if is_awaited { None } else { self.previously_written.get(&section).copied() };
+            state
+                .written
+                .insert(section, self.store_unless_unchanged(before, section, epoch, entries.clone()).await?);
         }
         state.security = Arc::clone(&image.security);
         Ok(())

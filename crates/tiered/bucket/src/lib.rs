@@ -119,7 +119,11 @@ impl Bucket {
     /// # Errors
     /// If the store fails or stalls. The object may have been written anyway.
     pub fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BucketError>> {
-        self.store.change("write", name, self.store.write(name, WriteTarget::Object, bytes).map_ok(drop))
+        self.store.modifying_request(
+            "write",
+            name,
+            self.store.write(name, WriteTarget::Object, bytes).map_ok(drop),
+        )
     }
 
     /// Writes a small object unless it already exists. Returns true if the object contains `bytes`
@@ -131,7 +135,7 @@ impl Bucket {
     /// If the store fails or stalls. The object may have been written anyway.
     pub fn create<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<bool, BucketError>> {
         let store = &self.store;
-        store.change("create", name, async move {
+        store.modifying_request("create", name, async move {
             // Run the one-time checksum test now, so that it does not lengthen the race window between the
             // read and the write.
             store.verification_of_objects().await?;
@@ -228,7 +232,8 @@ impl Bucket {
     pub fn delete<'a>(&'a self, names: &'a [&'a str]) -> BoxFuture<'a, Result<(), BucketError>> {
         Box::pin(async move {
             for name in names {
-                let deleted = self.store.change("delete", name, self.store.client.delete(name)).await;
+                let deleted =
+                    self.store.modifying_request("delete", name, self.store.client.delete(name)).await;
                 deleted.or_else(|error| if error.is_missing() { Ok(()) } else { Err(error) })?;
                 if let Some(root) = self.store.root.clone() {
                     let owned_name = (*name).to_owned();

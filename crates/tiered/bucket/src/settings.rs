@@ -80,8 +80,9 @@ impl Cloud<'_> {
     fn keys<K: FromStr>(&self) -> Result<Vec<(K, String)>, Cause> {
         let mut keys = Vec::new();
         for (name, value) in self.options {
-            let plain = ["aws_", "azure_", "google_"].iter().find_map(|cloud| name.strip_prefix(cloud));
-            if plain.unwrap_or(name).parse().is_ok_and(|key: ClientConfigKey| !SUPPORTED.contains(&key)) {
+            let unprefixed = ["aws_", "azure_", "google_"].iter().find_map(|cloud| name.strip_prefix(cloud));
+            if unprefixed.unwrap_or(name).parse().is_ok_and(|key: ClientConfigKey| !SUPPORTED.contains(&key))
+            {
                 return Err(unknown_option(name));
             }
             keys.push((name.parse().map_err(|_| unknown_option(name))?, value.clone()));

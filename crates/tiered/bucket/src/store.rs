@@ -106,7 +106,7 @@ impl Store {
     }
 
     /// Runs a request that creates or deletes an object. `work` must do nothing before it is polled.
-    pub(crate) fn change<'a, T: 'a>(
+    pub(crate) fn modifying_request<'a, T: 'a>(
         &'a self,
         verb: &'a str,
         name: &'a str,

@@ -135,7 +135,9 @@ impl Upload {
             if self.open_upload.get_mut().is_none() {
                 let (part, _memory) = self.part.take().unzip();
                 let bytes = part.map(|part| self.buffers.lend(part)).unwrap_or_default();
-                store.change("write", &name, store.write(&name, WriteTarget::Object, bytes)).await?;
+                store
+                    .modifying_request("write", &name, store.write(&name, WriteTarget::Object, bytes))
+                    .await?;
             }
             self.send_part().await?;
             // Wait until no part is in flight.
@@ -179,7 +181,7 @@ impl Upload {
         let existing = self.open_upload.get_mut().take();
         let open_upload = match existing {
             Some(open_upload) => open_upload,
-            None => store.change("write", &name, OpenUpload::new(&store, &name)).await?,
+            None => store.modifying_request("write", &name, OpenUpload::new(&store, &name)).await?,
         };
         let number = self.stored.len() + self.in_flight.len();
         let bytes = self.buffers.lend(part);
@@ -208,9 +210,9 @@ impl Upload {
         Ok(())
     }
 
-    /// Waits until at most `most` parts are in flight.
-    async fn wait_for_parts(&mut self, most: usize) -> Result<(), BucketError> {
-        while self.in_flight.len() > most
+    /// Waits until at most `max_in_flight` parts are in flight.
+    async fn wait_for_parts(&mut self, max_in_flight: usize) -> Result<(), BucketError> {
+        while self.in_flight.len() > max_in_flight
             && let Some(ended) = self.in_flight.join_next().await
         {
             let (number, id) = ended.map_err(|error| self.error(io::Error::other(error)))??;

@@ -42,7 +42,7 @@ const KEPT_STATES: [SegmentState; 3] = [CopyFinished, CopyStarted, DeleteStarted
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     partitions: BTreeMap<TopicPartitionId, PartitionSegments>,
-    /// What [`of`](Self::of) returns for a partition without segments.
+    /// What [`segments_of`](Self::segments_of) returns for a partition without segments.
     empty: PartitionSegments,
 }
 
@@ -85,7 +85,7 @@ impl Catalog {
     }
 
     /// Returns the segments of a partition.
-    pub fn of(&self, partition: TopicPartitionId) -> &PartitionSegments {
+    pub fn segments_of(&self, partition: TopicPartitionId) -> &PartitionSegments {
         self.partitions.get(&partition).unwrap_or(&self.empty)
     }
 
@@ -96,7 +96,7 @@ impl Catalog {
 
     /// Forgets a partition of a deleted topic, if no segment is left.
     pub fn forget(&mut self, partition: TopicPartitionId) {
-        if self.of(partition).is_empty() {
+        if self.segments_of(partition).is_empty() {
             self.partitions.remove(&partition);
         }
     }
@@ -139,7 +139,7 @@ impl PartitionSegments {
             self.ends.insert(segment.id.0.as_u128(), segment.offsets.end);
             self.lists[CopyStarted as usize].insert(Entry::pack(segment, offset));
         }
-        debug_assert!(self.is_counted(), "each segment has one state");
+        debug_assert!(self.has_consistent_counts(), "each segment has one state");
     }
 
     /// Moves a segment to a later state. Ignores an unknown segment, and a state that it has already reached.
@@ -163,11 +163,11 @@ impl PartitionSegments {
             entry.set_custom(&custom);
         }
         self.lists[state as usize].insert(entry);
-        debug_assert!(self.is_counted(), "each segment has one state");
+        debug_assert!(self.has_consistent_counts(), "each segment has one state");
     }
 
     /// True if the lists together have as many segments as `ends`.
-    fn is_counted(&self) -> bool {
+    fn has_consistent_counts(&self) -> bool {
         self.lists.iter().map(|list| list.count).sum::<usize>() == self.ends.len()
     }
 

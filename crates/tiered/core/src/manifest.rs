@@ -49,10 +49,14 @@ impl Manifest {
         let document = Document {
             version: "1".to_owned(),
             chunk_index: ChunkIndex::fixed(segment.size, PLUG_IN_CHUNK_BYTES),
-            segment_indexes: SegmentIndexes::of(&indexes.layout),
+            segment_indexes: SegmentIndexes::from_sizes(&indexes.layout),
             compression: false,
             encryption: None,
-            remote_log_segment_metadata: Some(Metadata::of(segment, indexes.layout.checksums, generation)),
+            remote_log_segment_metadata: Some(Metadata::from_segment(
+                segment,
+                indexes.layout.checksums,
+                generation,
+            )),
         };
         serde_json::to_vec(&document).expect("all keys are texts or numbers").into()
     }

@@ -33,7 +33,7 @@ impl ObjectNames {
     ///
     /// # Errors
     /// If the custom metadata is malformed, or names an object outside of the bucket.
-    pub fn of(prefix: &str, segment: &RemoteSegment) -> Result<Self, FormatError> {
+    pub fn for_segment(prefix: &str, segment: &RemoteSegment) -> Result<Self, FormatError> {
         let custom = CustomNames::parse(segment.custom.as_deref().unwrap_or_default()).ok_or_else(|| {
             FormatError("the segment's custom metadata is not from Aiven's plug-in".to_owned())
         })?;
@@ -64,13 +64,14 @@ impl ObjectNames {
         format!("{}{}", self.manifest.trim_end_matches(MANIFEST), crate::scan::MARKER)
     }
 
-    /// Like [`Self::of`], but also checks that the objects belong to the segment. Clients can write the
-    /// custom metadata, and must not be able to make a broker delete arbitrary objects.
+    /// Like [`Self::for_segment`], but also checks that the objects belong to the segment. Clients can write
+    /// the custom metadata, and must not be able to make a broker delete arbitrary objects.
     ///
     /// # Errors
-    /// As [`Self::of`]. Also if the names lack the topic's id, or lack both `prefix` and the segment's id.
+    /// As [`Self::for_segment`]. Also if the names lack the topic's id, or lack both `prefix` and the
+    /// segment's id.
     pub fn for_deletion(prefix: &str, segment: &RemoteSegment) -> Result<Self, FormatError> {
-        let names = Self::of(prefix, segment)?;
+        let names = Self::for_segment(prefix, segment)?;
         let is_near = names.log.starts_with(prefix) || names.log.contains(&show_id(segment.id.0));
         let is_own = is_near && names.log.contains(&segment.partition.topic.to_string());
         require(is_own, "the segment's metadata names a foreign object")?;
@@ -179,7 +180,7 @@ mod tests {
 
     fn log_name(custom: &[u8]) -> Result<String, FormatError> {
         let segment = RemoteSegment { custom: Some(Bytes::copy_from_slice(custom)), ..samples::segment() };
-        ObjectNames::of("pre/", &segment).map(|names| names.log)
+        ObjectNames::for_segment("pre/", &segment).map(|names| names.log)
     }
 
     fn field(tag: u8, text: &str) -> Vec<u8> {
@@ -190,7 +191,7 @@ mod tests {
     #[test]
     fn names_objects_as_the_plug_in() {
         let segment = samples::segment();
-        let names = ObjectNames::of("pre/", &segment).expect("no custom bytes");
+        let names = ObjectNames::for_segment("pre/", &segment).expect("no custom bytes");
         assert_eq!(names.manifest, NAME);
         assert_eq!(names.log, NAME.replace("rsm-manifest", "log"));
         assert_eq!(names.indexes, NAME.replace("rsm-manifest", "indexes"));
@@ -227,7 +228,7 @@ mod tests {
         let may_delete = |prefix: &str, key: &str| {
             let custom = [&[2][..], &field(1, prefix)[1..], &field(2, key)[1..]].concat();
             let segment = RemoteSegment { custom: Some(Bytes::from(custom)), ..samples::segment() };
-            assert!(ObjectNames::of("pre/", &segment).is_ok());
+            assert!(ObjectNames::for_segment("pre/", &segment).is_ok());
             ObjectNames::for_deletion("pre/", &segment).is_ok()
         };
         let usual = usual_key(&samples::segment());

@@ -188,8 +188,8 @@ impl Claims {
     }
 
     /// Returns the newest claim of an incarnation.
-    pub fn of(&self, incarnation: TopicId) -> Option<&Claim> {
-        self.0.get(&self.source(Some(incarnation))?)?.as_ref()
+    pub fn claim_of(&self, incarnation: TopicId) -> Option<&Claim> {
+        self.0.get(&self.source_generation(Some(incarnation))?)?.as_ref()
     }
 
     /// Returns the generation in which a cluster owns the bucket.
@@ -220,7 +220,7 @@ impl Claims {
     }
 
     /// Returns the generation that a restore continues: the last one of `from`, or else the owner's.
-    pub fn source(&self, from: Option<TopicId>) -> Option<Generation> {
+    pub fn source_generation(&self, from: Option<TopicId>) -> Option<Generation> {
         match from {
             Some(from) => self.last_where(|identity| identity.incarnation == from),
             None => self.newest(),
@@ -240,7 +240,7 @@ impl Claims {
 
     /// Returns the history of the incarnation `from`, or else that of the owner.
     pub fn history_of(&self, from: Option<TopicId>) -> History {
-        let mut history = self.history(self.source(from));
+        let mut history = self.history(self.source_generation(from));
         if history.incarnations.is_empty() {
             history.incarnations.extend(from);
         }

@@ -69,9 +69,9 @@ impl CopyLag {
         // A timestamp in the future must not hold back the upload.
         let age = now.0.saturating_sub(segment.newest.0);
         let is_old = self.ms >= 0 && !(0..self.ms).contains(&age);
-        let is_far = |limit| later.iter().map(|segment| segment.size).sum::<u64>() >= limit;
+        let has_enough_later_bytes = |limit| later.iter().map(|segment| segment.size).sum::<u64>() >= limit;
         // Without a size limit, the age decides. Without either limit, the upload is not delayed.
-        is_old || u64::try_from(self.bytes).map_or(self.ms < 0, is_far)
+        is_old || u64::try_from(self.bytes).map_or(self.ms < 0, has_enough_later_bytes)
     }
 }
 
@@ -164,8 +164,8 @@ impl PartitionSegments {
             {
                 end = range.offsets.end;
             }
-            let is_same = segment.offsets.end <= log.log_start.max(segment.shared_end(log));
-            is_same && end >= segment.offsets.end
+            let belongs_to_log = segment.offsets.end <= log.log_start.max(segment.shared_end(log));
+            belongs_to_log && end >= segment.offsets.end
         };
         let failed =
             self.copying().filter(|segment| segment.started < abandoned_before && is_replaced(segment));

@@ -64,9 +64,9 @@ fn next_step<'a>(
     leader_epoch: LeaderEpoch,
     intact: &'a [RemoteSegment],
 ) -> PendingLeaderStep<'a> {
-    let last = intact.iter().max_by_key(|segment| position(segment));
+    let last = intact.iter().max_by_key(|segment| last_epoch_and_end(segment));
     // The highest leader epoch that occurs in the remote segments or in the log.
-    let used_epoch = last.map(position).max(log.epochs.latest()).map_or(-1, |(epoch, _)| epoch);
+    let used_epoch = last.map(last_epoch_and_end).max(log.epochs.latest()).map_or(-1, |(epoch, _)| epoch);
     // An incomplete log, one that lacks records before its end, is also replaced if the remote segments end
     // with the same record as the log, because they then hold everything that it should have.
     let can_replace_log = |last: &RemoteSegment| {
@@ -74,7 +74,9 @@ fn next_step<'a>(
     };
     match last {
         _ if used_epoch >= leader_epoch => PendingLeaderStep::SkipEpochs(used_epoch),
-        Some(last) if is_behind(log, last) || can_replace_log(last) => PendingLeaderStep::ContinueAfter(last),
+        Some(last) if is_log_behind_segment(log, last) || can_replace_log(last) => {
+            PendingLeaderStep::ContinueAfter(last)
+        }
         _ => PendingLeaderStep::Lead,
     }
 }
@@ -91,28 +93,28 @@ fn segment_before<'a>(
     intact: &'a [RemoteSegment],
 ) -> Option<&'a RemoteSegment> {
     let local_epoch = log.epochs.epoch_of(log.local_start)?;
-    let ranked = intact.iter().filter_map(|one| {
-        let end = one.offsets.end.min(log.local_start);
-        let epoch = one.epoch_of(end - 1)?;
+    let ranked = intact.iter().filter_map(|segment| {
+        let end = segment.offsets.end.min(log.local_start);
+        let epoch = segment.epoch_of(end - 1)?;
         // The segment must reach `lost_start`, because all offsets before that had been uploaded. If their
         // objects are missing, an operator may still restore them, so they must not be declared lost.
-        let fits = one.offsets.start < end && lost_start <= end && epoch <= local_epoch;
+        let fits = segment.offsets.start < end && lost_start <= end && epoch <= local_epoch;
         // Prefer a segment that reaches the local log, then the highest epoch, then the highest end.
-        fits.then_some(((end == log.local_start, epoch, end), one))
+        fits.then_some(((end == log.local_start, epoch, end), segment))
     });
-    ranked.max_by_key(|(rank, _)| *rank).map(|(_, one)| one)
+    ranked.max_by_key(|(rank, _)| *rank).map(|(_, segment)| segment)
 }
 
 /// Returns the epoch of a segment's last record, and the segment's end.
-fn position(segment: &RemoteSegment) -> (LeaderEpoch, Offset) {
+fn last_epoch_and_end(segment: &RemoteSegment) -> (LeaderEpoch, Offset) {
     (segment.epoch_of(segment.offsets.end - 1).unwrap_or(-1), segment.offsets.end)
 }
 
 /// True if the log is behind the segment, that is, the segment has newer records. As in a restore, a higher
 /// leader epoch takes precedence over a higher end offset.
-pub fn is_behind(log: &Lineage, segment: &RemoteSegment) -> bool {
+pub fn is_log_behind_segment(log: &Lineage, segment: &RemoteSegment) -> bool {
     let is_older = match log.epochs.epoch_of(log.log_end - 1) {
-        Some(epoch) => (epoch, log.log_end) < position(segment),
+        Some(epoch) => (epoch, log.log_end) < last_epoch_and_end(segment),
         None => log.log_end < segment.offsets.end,
     };
     is_older && segment.offsets.end > log.log_start
@@ -187,8 +189,8 @@ impl PartitionSegments {
             let catalog_state = self.state(segment.id);
             records.extend(catalog_state.is_none().then(|| SegmentRecord::Added(segment.clone())));
             // `None` is less than any state, so a new segment gets all `states`.
-            let later = states.iter().filter(|state| Some(**state) > catalog_state);
-            records.extend(later.map(|state| SegmentRecord::change(segment, *state, broker, now)));
+            let new_states = states.iter().filter(|state| Some(**state) > catalog_state);
+            records.extend(new_states.map(|state| SegmentRecord::change(segment, *state, broker, now)));
         };
         let first_range = self.chain(log, log.log_start).next();
         let mut first_live = first_range.map_or(log.local_start, |range| range.offsets.start);
@@ -220,14 +222,15 @@ impl PartitionSegments {
             return Remedy::Ignore;
         }
         let stored = local.segments_from(used.start);
-        let (holding, later) = stored.split_at(stored.partition_point(|one| one.base < used.end));
+        let (holding, later) =
+            stored.split_at(stored.partition_point(|local_segment| local_segment.base < used.end));
         let is_stable = later.first().is_some_and(|next| next.base <= local.last_stable_offset);
         // Do not upload again while the log has a gap. Deleting the old segment would make the gap, and all
         // segments before it, count as deleted.
         if used.start < log.local_start || !is_stable || self.remote_gap(log).is_some() {
             return Remedy::Alert;
         }
-        Remedy::CopyAgain(holding.iter().map(|one| one.base).collect())
+        Remedy::CopyAgain(holding.iter().map(|local_segment| local_segment.base).collect())
     }
 
     /// Returns the objects that cannot be added to the catalog and that no log needs: leftovers of failed

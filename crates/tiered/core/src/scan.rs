@@ -74,7 +74,7 @@ impl SegmentObjects {
 
     /// Checks that the objects are those that a manifest describes.
     fn check(&self, prefix: &str, manifest: &Manifest, segment: &RemoteSegment) -> Result<(), FormatError> {
-        let names = ObjectNames::of(prefix, segment)?;
+        let names = ObjectNames::for_segment(prefix, segment)?;
         let is_own = names == self.names() && segment.id == self.id && segment.offsets.start == self.base;
         let directory = format!("-{}/{}/", segment.partition.topic, segment.partition.partition);
         require(is_own && self.stem.contains(&directory), "its manifest describes another segment")?;
@@ -184,9 +184,9 @@ impl Scan {
     /// Advances `log_start` past the segments at the start of the log that are marked as deleted. Failed
     /// uploads are marked too, so the result never passes a record of an intact segment.
     pub fn start_after_marked(&self, log_start: Offset) -> Offset {
-        let live = self.intact.iter().filter(|one| one.offsets.end > log_start);
-        let limit = live.map(|one| one.offsets.start).min().unwrap_or(Offset::MAX);
-        let mut marked: Vec<_> = self.marked.iter().map(|one| &one.offsets).collect();
+        let live = self.intact.iter().filter(|segment| segment.offsets.end > log_start);
+        let limit = live.map(|segment| segment.offsets.start).min().unwrap_or(Offset::MAX);
+        let mut marked: Vec<_> = self.marked.iter().map(|segment| &segment.offsets).collect();
         marked.sort_by_key(|offsets| offsets.start);
         let mut start = log_start;
         for offsets in marked {

@@ -120,7 +120,7 @@ impl PartitionSegments {
     /// Returns the finished uploads, and the unfinished ones that began before `abandoned_before`. More
     /// recent uploads must not be deleted yet, because a write of their objects could arrive afterwards and
     /// leave objects that no metadata refers to.
-    fn settled(&self, abandoned_before: Millis) -> impl Iterator<Item = Arc<RemoteSegment>> {
+    fn finished_or_abandoned(&self, abandoned_before: Millis) -> impl Iterator<Item = Arc<RemoteSegment>> {
         self.finished().chain(self.copying().filter(move |segment| segment.started < abandoned_before))
     }
 

@@ -32,7 +32,8 @@ pub(crate) async fn keep_intact_uploads(
     // Empty `obsolete` first, and put back only the segments that are known to be safe to delete.
     let planned = mem::take(obsolete).into_iter();
     let split = |all: &PartitionSegments| planned.partition(|segment| all.is_kept_if_intact(&log, segment));
-    let (to_verify, others): (Vec<_>, _) = shared.metadata.with(replica.id(), split).ok_or(NOT_READY)?;
+    let (to_verify, others): (Vec<_>, _) =
+        shared.metadata.with_segments(replica.id(), split).ok_or(NOT_READY)?;
     for segment in others {
         shared.intact_uploads.lock().remove(&segment.id);
         obsolete.push(segment);

@@ -27,7 +27,7 @@ use tracing::{debug, info};
 use crate::{
     descriptions, expiry,
     metadata::NOT_READY,
-    shared::{JobContext, Leadership, NO_DISK, local},
+    shared::{JobContext, Leadership, NO_DISK, local_log},
 };
 
 /// Longest sleep in ms of an upload that exceeds the quota. It then checks again, because the quota may have
@@ -60,20 +60,24 @@ pub(crate) enum Purpose {
 /// # Errors
 /// The reason with the remedy.
 pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose) -> Result<(), String> {
-    // `Leadership::run` cancels each of the following steps as soon as the leadership ends.
-    let generation = leadership.run(leadership.shared.owner.confirm()).await?;
+    // `Leadership::run_while_current` cancels each of the following steps as soon as the leadership ends.
+    let generation = leadership.run_while_current(leadership.shared.owner.confirm()).await?;
     probe_store(leadership).await?;
-    leadership.run(Box::pin(descriptions::ensure(&leadership.shared, leadership.replica.id().topic))).await?;
+    leadership
+        .run_while_current(Box::pin(descriptions::ensure(&leadership.shared, leadership.replica.id().topic)))
+        .await?;
     let Some((source, segment)) = block_in_place(|| prepare(leadership, base, purpose))? else {
         return Ok(());
     };
     let shared = &*leadership.shared;
     let began = leadership.shared.clock.ticks();
-    let counts = shared.counts.of(&segment.topic);
+    let counts = shared.counts.for_topic(&segment.topic);
     counts.copy_requests.add(1);
     let resets = shared.metadata.resets();
     // Never resend this record, because a late duplicate would bring the segment back after its deletion.
-    leadership.run(shared.metadata.write(&[SegmentRecord::Added(segment.clone())], &|| false)).await?;
+    leadership
+        .run_while_current(shared.metadata.write(&[SegmentRecord::Added(segment.clone())], &|| false))
+        .await?;
     let mut has_manifest = false;
     if let Err(reason) = upload(leadership, source, &segment, generation, &mut has_manifest).await {
         if leadership.is_current() {
@@ -89,12 +93,12 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
     }
     // Confirm ownership again, so that any restore that takes over the bucket afterwards finds the manifest.
     // An earlier restore may have found it too, so the objects are kept even if the confirmation fails.
-    leadership.run(shared.owner.confirm()).await?;
+    leadership.run_while_current(shared.owner.confirm()).await?;
     // Replicas may rely on the objects from here on, even if the write seems to fail.
     let finished =
         SegmentRecord::change(&segment, SegmentState::CopyFinished, segment.broker, shared.clock.wall());
-    leadership.run(shared.metadata.write(&[finished], &|| leadership.is_current())).await?;
-    let state = shared.metadata.with(segment.partition, |segments| segments.state(segment.id));
+    leadership.run_while_current(shared.metadata.write(&[finished], &|| leadership.is_current())).await?;
+    let state = shared.metadata.with_segments(segment.partition, |segments| segments.state(segment.id));
     // `None` means that the catalog is not ready, and `Some(None)` that it lacks the segment.
     if state != Some(Some(SegmentState::CopyFinished)) {
         // The catalog is reset and read again if its topic loses records. A segment that is missing after
@@ -115,7 +119,7 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
 /// Tests the object store with a small write if an earlier upload has failed.
 async fn probe_store(leadership: &Leadership) -> Result<(), String> {
     let shared = &leadership.shared;
-    let _permit = leadership.run(shared.probe.acquire()).await?;
+    let _permit = leadership.run_while_current(shared.probe.acquire()).await?;
     // The probe continues even if the leadership ends, so that it deletes its object.
     shared.probe.run_if_needed(&shared.bucket, shared.replicas.node(), shared.stopped()).await
 }
@@ -131,7 +135,9 @@ fn prepare(
     let log = leadership.log()?;
     let now = shared.clock.wall();
     // The driver has already checked the copy lag.
-    let next = shared.metadata.with(replica.id(), |all| all.next_copy(&local(&log), CopyLag::default(), now));
+    let next = shared
+        .metadata
+        .with_segments(replica.id(), |all| all.next_copy(&local_log(&log), CopyLag::default(), now));
     if purpose == Purpose::Next && next.ok_or(NOT_READY)? != Some(base) {
         return Ok(None);
     }
@@ -168,19 +174,19 @@ async fn upload(
     has_manifest: &mut bool,
 ) -> Result<(), String> {
     let bucket = &leadership.shared.bucket;
-    let names = ObjectNames::of(bucket.prefix(), segment).map_err(|error| error.to_string())?;
-    let reading = leadership.clone();
-    let log = bucket.upload(&names.log);
+    let names = ObjectNames::for_segment(bucket.prefix(), segment).map_err(|error| error.to_string())?;
+    let owned_leadership = leadership.clone();
+    let log_upload = bucket.upload(&names.log);
     let runtime = Handle::current();
-    let read = spawn_blocking(move || read_into(&reading, &source, log, &runtime)).await;
-    let (log, indexes) = read.map_err(|error| error.to_string())??;
+    let read = spawn_blocking(move || read_into(&owned_leadership, &source, log_upload, &runtime)).await;
+    let (log_upload, indexes) = read.map_err(|error| error.to_string())??;
     let objects = async {
-        log.finish().await?;
+        log_upload.finish().await?;
         bucket.put(&names.indexes, indexes.bytes.clone()).await?;
         *has_manifest = true;
         bucket.put(&names.manifest, Manifest::encode(segment, &indexes, Some(generation))).await
     };
-    leadership.run(async { Box::pin(objects).await.map_err(|error| error.to_string()) }).await
+    leadership.run_while_current(async { Box::pin(objects).await.map_err(|error| error.to_string()) }).await
 }
 
 /// Reads and verifies the segment's batches, passes them to the upload, and builds the indexes. Blocks on the
@@ -188,24 +194,25 @@ async fn upload(
 fn read_into(
     leadership: &Leadership,
     source: &SegmentUpload,
-    mut log: Upload,
+    mut log_upload: Upload,
     runtime: &Handle,
 ) -> Result<(Upload, EncodedIndexes), String> {
     let mut indexes = IndexBuilder::new(source.offsets.start);
     let mut written = Ok(());
     let read = source.read(|bytes, headers| {
         headers.iter().for_each(|header| indexes.add(header));
-        written = runtime.block_on(leadership.run(async {
+        written = runtime.block_on(leadership.run_while_current(async {
             take_quota(&leadership.shared, bytes.len()).await;
-            log.write(bytes).await.map_err(|error| error.to_string())
+            log_upload.write(bytes).await.map_err(|error| error.to_string())
         }));
         if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     written?;
     match read {
-        Ok(true) => {
-            Ok((log, indexes.finish(source.end.epochs.entries(), &source.end.producers, &source.end.aborted)))
-        }
+        Ok(true) => Ok((
+            log_upload,
+            indexes.finish(source.end.epochs.entries(), &source.end.producers, &source.end.aborted),
+        )),
         // The read was stopped early, so the bytes are not known to be valid.
         Ok(false) => Err(NO_DISK.to_owned()),
         Err(error) => Err(format!("the segment cannot be read ({error}). Check this broker's disk")),

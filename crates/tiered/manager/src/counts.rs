@@ -107,7 +107,7 @@ impl TopicCounts {
 impl TieringMetrics {
     /// Returns the counters of a topic.
     #[must_use]
-    pub fn of(&self, topic: &Arc<str>) -> Arc<TopicCounts> {
+    pub fn for_topic(&self, topic: &Arc<str>) -> Arc<TopicCounts> {
         Arc::clone(self.topics.lock().by_name.entry(Arc::clone(topic)).or_default())
     }
 
@@ -171,15 +171,15 @@ impl SegmentTotals {
     pub(crate) fn stored(all: &PartitionSegments) -> Self {
         let states = [SegmentState::CopyStarted, SegmentState::CopyFinished, SegmentState::DeleteStarted];
         let amounts = states.map(|state| Self { segments: all.count(state) as u64, bytes: all.bytes(state) });
-        amounts.into_iter().fold(Self::default(), Self::and)
+        amounts.into_iter().fold(Self::default(), Self::plus)
     }
 
     /// Counts the segments with these sizes.
-    pub(crate) fn of(sizes: impl Iterator<Item = u64>) -> Self {
-        sizes.fold(Self::default(), |sum, bytes| sum.and(Self { segments: 1, bytes }))
+    pub(crate) fn from_sizes(sizes: impl Iterator<Item = u64>) -> Self {
+        sizes.fold(Self::default(), |sum, bytes| sum.plus(Self { segments: 1, bytes }))
     }
 
-    fn and(self, other: Self) -> Self {
+    fn plus(self, other: Self) -> Self {
         Self { segments: self.segments + other.segments, bytes: self.bytes + other.bytes }
     }
 }
@@ -187,11 +187,11 @@ impl SegmentTotals {
 impl Progress {
     /// Returns the sums of the amounts, and the longer times.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn combined_with(self, other: Self) -> Self {
         Self {
-            copy_lag: self.copy_lag.and(other.copy_lag),
-            delete_lag: self.delete_lag.and(other.delete_lag),
-            remote: self.remote.and(other.remote),
+            copy_lag: self.copy_lag.plus(other.copy_lag),
+            delete_lag: self.delete_lag.plus(other.delete_lag),
+            remote: self.remote.plus(other.remote),
             uncopied_ms: self.uncopied_ms.max(other.uncopied_ms),
             behind_ms: self.behind_ms.max(other.behind_ms),
         }
@@ -205,8 +205,8 @@ mod tests {
     #[test]
     fn keeps_total_when_topic_is_deleted() {
         let counts = TieringMetrics::default();
-        counts.of(&"gone".into()).copy_bytes.add(5);
-        counts.of(&"kept".into()).copy_bytes.add(2);
+        counts.for_topic(&"gone".into()).copy_bytes.add(5);
+        counts.for_topic(&"kept".into()).copy_bytes.add(2);
         counts.forget_deleted(|name| name == "kept");
         assert_eq!((counts.topics().len(), counts.total().copy_bytes.get()), (1, 7));
     }

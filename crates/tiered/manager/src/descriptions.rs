@@ -77,9 +77,10 @@ pub fn list(bucket: &Bucket) -> BoxFuture<'_, Result<BTreeSet<TopicId>, BucketEr
 }
 
 impl DescriptionInputs {
-    fn of(shared: &JobContext, image: &Image, topic: &Topic) -> Self {
-        let replicas =
-            topic.partition(0).map_or(1, |one| one.replicas.len().saturating_sub(one.adding_replicas.len()));
+    fn for_topic(shared: &JobContext, image: &Image, topic: &Topic) -> Self {
+        let replicas = topic
+            .partition(0)
+            .map_or(1, |partition| partition.replicas.len().saturating_sub(partition.adding_replicas.len()));
         Self {
             config: Arc::clone(&shared.replicas.config()),
             overrides: Arc::clone(image.topic_config(&topic.name)),
@@ -104,7 +105,7 @@ impl DescriptionInputs {
             id: topic.id,
             partitions: self.partitions,
             replicas: self.replicas,
-            leader_epoch: topic.partitions.iter().map(|one| one.leader_epoch).max().unwrap_or(0),
+            leader_epoch: topic.partitions.iter().map(|partition| partition.leader_epoch).max().unwrap_or(0),
             own: self.overrides.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
             inherited: preserved_topic_configs::inherited(&self.config.layers),
             cluster_id: identity.cluster_id,
@@ -118,7 +119,7 @@ impl DescriptionInputs {
 
 /// True if this broker leads the first partition that has a leader.
 fn is_first_leader(shared: &JobContext, topic: &Topic) -> bool {
-    let mut leaders = topic.partitions.iter().map(|one| one.leader);
+    let mut leaders = topic.partitions.iter().map(|partition| partition.leader);
     leaders.find(|leader| *leader != NO_LEADER) == Some(shared.replicas.node())
 }
 
@@ -130,7 +131,7 @@ fn is_first_leader(shared: &JobContext, topic: &Topic) -> bool {
 pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), String> {
     let image = shared.replicas.image();
     let Some(topic) = image.topic_by_id(id) else { return Ok(()) };
-    let inputs = DescriptionInputs::of(shared, &image, topic);
+    let inputs = DescriptionInputs::for_topic(shared, &image, topic);
     let now = shared.clock.ticks();
     let is_current = |(checked_inputs, at): &(DescriptionInputs, Millis)| {
         checked_inputs.is_same(&inputs) && now.since(*at) < READ_BACK_MS
@@ -151,7 +152,7 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
         }
         // Deletions are on hold if the metadata was rolled back or a clone of this broker is running. The
         // stored settings may then be newer than this broker's, and must not be overwritten.
-        let is_held = stored.is_some() && shared.owner.hold().is_some();
+        let is_held = stored.is_some() && shared.owner.hold_reason().is_some();
         if is_held || shared.replicas.image().topic_by_id(id).is_none() {
             return Ok(());
         }
@@ -189,7 +190,7 @@ pub(crate) async fn run(shared: &JobContext) {
 /// until this cluster owns the bucket and may overwrite the metadata there.
 async fn update_all(shared: &JobContext) -> Result<(), String> {
     while shared.owner.identity().is_some()
-        && (shared.owner.generation().is_none() || shared.owner.hold().is_some())
+        && (shared.owner.generation().is_none() || shared.owner.hold_reason().is_some())
     {
         sleep(millis(PAUSE_MS)).await;
     }

@@ -94,9 +94,9 @@ pub(crate) async fn run(shared: Arc<JobContext>, reader: Arc<Reader>) {
             () = sleep(millis(next.since(now))) => None,
         };
         sleep(PAUSE).await;
-        done.into_iter().for_each(|done| driver.finish(done));
+        done.into_iter().for_each(|done| driver.finish_job(done));
         while let Some(Ok(done)) = driver.jobs.try_join_next() {
-            driver.finish(done);
+            driver.finish_job(done);
         }
     }
     let _ = timeout(SHUTDOWN_TIMEOUT, async { while driver.jobs.join_next().await.is_some() {} }).await;
@@ -112,8 +112,8 @@ impl Driver {
         // The time slice limits how long this loop over all partitions occupies the runtime's worker.
         TimeSlice::begin().for_each(tracked.iter_mut(), |(id, partition)| {
             let is_tiered = partition.is_hosted && partition.replica.tiering().is_some();
-            // `with` returns `None` until the partition's catalog has been read to its end.
-            let is_ready = is_tiered && shared.metadata.with(*id, |_| ()).is_some();
+            // `with_segments` returns `None` until the partition's catalog has been read to its end.
+            let is_ready = is_tiered && shared.metadata.with_segments(*id, |_| ()).is_some();
             unready += i64::from(is_tiered && !is_ready);
             let leads = partition.replica.view().is_leader && !shared.replicas.is_self_fenced();
             if !is_ready || !leads || shared.owner.is_restore_test() {
@@ -177,12 +177,12 @@ impl Driver {
             let shared = Arc::clone(&self.shared);
             let replica = Arc::clone(&partition.replica);
             let leadership = Leadership { shared, replica, epoch, needs_uploads: kind == JobKind::Copy };
-            self.jobs.spawn(async move { (id, kind, perform(&leadership, work).await) });
+            self.jobs.spawn(async move { (id, kind, run_job(&leadership, work).await) });
         }
     }
 
     /// Records the end of a job, with a backoff if it has failed, and makes its partition due for evaluation.
-    fn finish(&mut self, (id, kind, result): JobOutcome) {
+    fn finish_job(&mut self, (id, kind, result): JobOutcome) {
         let queue = &mut self.queues[kind as usize];
         let now = self.shared.clock.ticks();
         queue.running -= 1;
@@ -197,7 +197,7 @@ impl Driver {
         job.failures = job.failures.saturating_add(1);
         job.not_before = now.plus(self.shared.backoff_ms(job.failures));
         let name = partition.replica.name();
-        let counts = self.shared.counts.of(&name.topic);
+        let counts = self.shared.counts.for_topic(&name.topic);
         match kind {
             JobKind::Copy => counts.copy_errors.add(1),
             JobKind::Expiry => counts.delete_errors.add(1),
@@ -260,14 +260,14 @@ fn lag_remedy(unstable_from: Option<Offset>) -> String {
 }
 
 /// Runs a job. Losing the leadership does not count as a failure.
-async fn perform(leadership: &Leadership, work: Work) -> Result<(), String> {
+async fn run_job(leadership: &Leadership, work: Work) -> Result<(), String> {
     if !leadership.is_current() {
         return Ok(());
     }
     let result = match work {
         Work::Roll(base) => copy::roll(leadership, base),
         Work::Copy(base) => Box::pin(copy::copy(leadership, base, copy::Purpose::Next)).await,
-        Work::Scrub => leadership.run(Box::pin(scrub::scrub(leadership))).await,
+        Work::Scrub => leadership.run_while_current(Box::pin(scrub::scrub(leadership))).await,
         Work::Expire => Box::pin(expiry::expire(leadership)).await,
     };
     if leadership.is_current() { result } else { Ok(()) }

@@ -20,11 +20,11 @@ use tracing::{info, warn};
 use crate::{
     abandoned,
     metadata::NOT_READY,
-    shared::{JobContext, Leadership, NO_DISK, describe, local},
+    shared::{JobContext, Leadership, NO_DISK, describe, local_log},
 };
 
 /// Calls `rule` with a [`Sweep`] for the leader of `leader_epoch`.
-pub(crate) fn decide<T>(
+pub(crate) fn with_sweep<T>(
     shared: &JobContext,
     segments: &PartitionSegments,
     leader_epoch: LeaderEpoch,
@@ -42,13 +42,13 @@ pub(crate) fn plan(shared: &JobContext, segments: &PartitionSegments, log: &Lead
     // Use the earliest time that could be correct, so that a clock that is ahead cannot expire new records.
     let now = shared.clock.earliest();
     let mut expiry =
-        decide(shared, segments, log.leader_epoch, |sweep| sweep.expiry(&local(log), limits, now));
-    expiry.obsolete.extend(due(shared, segments));
+        with_sweep(shared, segments, log.leader_epoch, |sweep| sweep.expiry(&local_log(log), limits, now));
+    expiry.obsolete.extend(due_deletions(shared, segments));
     expiry
 }
 
 /// Returns the started deletions that need a marker, or whose grace period is over.
-pub(crate) fn due(shared: &JobContext, segments: &PartitionSegments) -> Vec<Arc<RemoteSegment>> {
+pub(crate) fn due_deletions(shared: &JobContext, segments: &PartitionSegments) -> Vec<Arc<RemoteSegment>> {
     let Some(first) = segments.deleting().next() else { return Vec::new() };
     let grace = shared.grace();
     shared.markers.lock().entry(first.partition).or_default().due(segments, grace)
@@ -61,30 +61,33 @@ pub(crate) fn due(shared: &JobContext, segments: &PartitionSegments) -> Vec<Arc<
 pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
     // Confirm before moving the log start, because outdated settings must not cause that either.
-    leadership.run(shared.owner.confirm_deletions()).await?;
+    leadership.run_while_current(shared.owner.confirm_deletions()).await?;
     let mut obsolete = block_in_place(|| -> Result<_, String> {
         let log = leadership.log()?;
-        let plan = shared.metadata.with(replica.id(), |segments| plan(shared, segments, &log));
+        let plan = shared.metadata.with_segments(replica.id(), |segments| plan(shared, segments, &log));
         let Expiry { log_start, obsolete } = plan.ok_or(NOT_READY)?;
         // Do this even if the log start is unchanged, because it may not have been persisted yet.
         if replica.expire_remote(*epoch, log_start) { Ok(obsolete) } else { Err(NO_DISK.to_owned()) }
     })?;
     obsolete.truncate(MAX_SEGMENTS);
     // An error is returned only at the end, because the segments left in `obsolete` can still be deleted.
-    let checked = leadership.run(abandoned::keep_intact_uploads(shared, replica, &mut obsolete)).await;
+    let checked =
+        leadership.run_while_current(abandoned::keep_intact_uploads(shared, replica, &mut obsolete)).await;
     // Segments that the log start has not passed need a retirement record first, so that later leaders do not
     // infer a higher log start from their deletion.
     let mut retired = retirements(&obsolete, replica.view().log_start, shared.clock.wall());
-    retired.retain(|record| !shared.metadata.has(record));
-    leadership.run(shared.metadata.write(&retired, &|| leadership.is_current())).await?;
+    retired.retain(|record| !shared.metadata.has_record(record));
+    leadership.run_while_current(shared.metadata.write(&retired, &|| leadership.is_current())).await?;
     leadership
-        .run(delete(shared, &obsolete, "the log does not need it any more", &|| leadership.is_current()))
+        .run_while_current(delete(shared, &obsolete, "the log does not need it any more", &|| {
+            leadership.is_current()
+        }))
         .await
         .and(checked)
 }
 
 /// Returns the records that move segments to `state`, unless the topic has them already.
-pub(crate) fn changes(
+pub(crate) fn state_change_records(
     shared: &JobContext,
     segments: &[Arc<RemoteSegment>],
     state: SegmentState,
@@ -92,7 +95,7 @@ pub(crate) fn changes(
     let broker = shared.replicas.node();
     let now = shared.clock.wall();
     let records = segments.iter().map(|segment| SegmentRecord::change(segment, state, broker, now));
-    records.filter(|record| !shared.metadata.has(record)).collect()
+    records.filter(|record| !shared.metadata.has_record(record)).collect()
 }
 
 /// Starts the deletion of segments of one partition, and finishes it for those whose grace period is over.
@@ -106,31 +109,38 @@ pub(crate) async fn delete(
     why: &str,
     is_wanted: &(dyn Fn() -> bool + Sync),
 ) -> Result<(), String> {
-    start(shared, segments, is_wanted).await?;
+    start_deletions(shared, segments, is_wanted).await?;
     let mut past_grace = Vec::new();
     for segment in segments {
         let grace = shared.grace();
         if shared.markers.lock().entry(segment.partition).or_default().allows_deletion(segment.id, grace) {
             past_grace.push(Arc::clone(segment));
         } else {
-            let at = mark(shared, segment, why).await?;
+            let at = write_deletion_marker(shared, segment, why).await?;
             shared.markers.lock().entry(segment.partition).or_default().record(segment.id, at);
         }
     }
-    finish(shared, &past_grace, why).await
+    finish_deletions(shared, &past_grace, why).await
 }
 
 /// Writes the `DeleteStarted` records of segments. A failed write is retried while `is_wanted` returns true.
-pub(crate) async fn start(
+pub(crate) async fn start_deletions(
     shared: &JobContext,
     segments: &[Arc<RemoteSegment>],
     is_wanted: &(dyn Fn() -> bool + Sync),
 ) -> Result<(), String> {
-    shared.metadata.write(&changes(shared, segments, SegmentState::DeleteStarted), is_wanted).await
+    shared
+        .metadata
+        .write(&state_change_records(shared, segments, SegmentState::DeleteStarted), is_wanted)
+        .await
 }
 
 /// Writes a segment's marker unless it exists. Returns the store's time of the marker.
-async fn mark(shared: &JobContext, segment: &RemoteSegment, why: &str) -> Result<Millis, String> {
+async fn write_deletion_marker(
+    shared: &JobContext,
+    segment: &RemoteSegment,
+    why: &str,
+) -> Result<Millis, String> {
     let bucket = &shared.bucket;
     // Without usable names, no object will be deleted, so no grace period is needed.
     let Ok(names) = ObjectNames::for_deletion(bucket.prefix(), segment) else { return Ok(Millis(0)) };
@@ -149,7 +159,7 @@ async fn mark(shared: &JobContext, segment: &RemoteSegment, why: &str) -> Result
 
 /// Deletes the objects of segments whose deletion has started, and writes their `DeleteFinished` records.
 /// `why` is the reason in log messages.
-pub(crate) async fn finish(
+pub(crate) async fn finish_deletions(
     shared: &JobContext,
     segments: &[Arc<RemoteSegment>],
     why: &str,
@@ -163,7 +173,7 @@ pub(crate) async fn finish(
         }
         deleted += 1;
     }
-    let finished = changes(shared, &segments[..deleted], SegmentState::DeleteFinished);
+    let finished = state_change_records(shared, &segments[..deleted], SegmentState::DeleteFinished);
     // The objects are gone, so the records are resent even if the leadership has ended.
     result.and(shared.metadata.write(&finished, &|| true).await)
 }
@@ -175,7 +185,7 @@ pub(crate) async fn delete_objects(
     why: &str,
 ) -> Result<(), String> {
     let name = describe(segment);
-    shared.counts.of(&segment.topic).delete_requests.add(1);
+    shared.counts.for_topic(&segment.topic).delete_requests.add(1);
     shared.owner.confirm_deletions().await?;
     match ObjectNames::for_deletion(shared.bucket.prefix(), segment) {
         Ok(names) => {

@@ -23,7 +23,7 @@ const KEY: &str = "admitted";
 #[must_use]
 pub fn of(config: &BrokerConfig) -> Values {
     let mut all = guards::of(config);
-    all.insert(KEY.to_owned(), Vec::from_iter(lines(config)).join("\n"));
+    all.insert(KEY.to_owned(), Vec::from_iter(admitted_lines(config)).join("\n"));
     all
 }
 
@@ -32,7 +32,7 @@ pub fn of(config: &BrokerConfig) -> Values {
 #[must_use]
 pub fn weakened(lost: &[Values], config: &BrokerConfig) -> Vec<String> {
     let new = guards::of(config);
-    let admitted = lines(config);
+    let admitted = admitted_lines(config);
     let mut weaknesses = BTreeSet::new();
     for node in lost {
         weaknesses.extend(guards::weakened(node, &new));
@@ -45,7 +45,7 @@ pub fn weakened(lost: &[Values], config: &BrokerConfig) -> Vec<String> {
 
 /// Returns a line for each PLAIN user, and for the trust store of each listener that checks client
 /// certificates.
-fn lines(config: &BrokerConfig) -> BTreeSet<String> {
+fn admitted_lines(config: &BrokerConfig) -> BTreeSet<String> {
     let mechanisms = config.sasl.listeners.values().flat_map(|listener| &listener.mechanisms);
     let plain = mechanisms.filter(|settings| settings.mechanism == SaslMechanism::Plain);
     let users = plain.flat_map(|settings| settings.users.keys());

@@ -214,7 +214,7 @@ impl Tiering {
         let mut topics = BTreeMap::<Arc<str>, Progress>::new();
         for measured in self.shared.progress.lock().values() {
             let sum = topics.entry(measured.topic.clone()).or_default();
-            *sum = sum.and(measured.at(now));
+            *sum = sum.combined_with(measured.at(now));
         }
         topics
     }

@@ -11,7 +11,7 @@
 //!    after a truncation. Segments can then vanish from it without having been deleted.
 //!
 //! A write is produced to the partition's leader, and reaches the catalog only when this broker reads it
-//! back. The one exception is [`RemoteMetadataLog::anticipate`].
+//! back. The one exception is [`RemoteMetadataLog::anticipate_deletions`].
 
 mod follow;
 mod rewrite;
@@ -138,8 +138,8 @@ impl PartitionCatalog {
     }
 
     /// True if the topic has this record, or a later one about its segment.
-    fn has(&self, record: &SegmentRecord) -> bool {
-        let segments = self.catalog.of(record.partition());
+    fn has_record(&self, record: &SegmentRecord) -> bool {
+        let segments = self.catalog.segments_of(record.partition());
         match record {
             SegmentRecord::Added(segment) => segments.state(segment.id).is_some(),
             SegmentRecord::Changed(change) => {
@@ -193,12 +193,12 @@ impl RemoteMetadataLog {
 
     /// Calls `f` with the remote segments of a partition. `None` while they are not known. `f` runs under a
     /// lock, so it must not wait.
-    pub(crate) fn with<T>(
+    pub(crate) fn with_segments<T>(
         &self,
         partition: TopicPartitionId,
         f: impl FnOnce(&PartitionSegments) -> T,
     ) -> Option<T> {
-        self.with_catalog(partition, |state| f(state.catalog.of(partition)))
+        self.with_catalog(partition, |state| f(state.catalog.segments_of(partition)))
     }
 
     /// True if all partitions of the topic with this id were read to their ends.
@@ -249,13 +249,13 @@ impl RemoteMetadataLog {
     }
 
     /// True if the topic is known to have this record, or a later one about its segment.
-    pub(crate) fn has(&self, record: &SegmentRecord) -> bool {
-        self.with_catalog(record.partition(), |state| state.has(record)) == Some(true)
+    pub(crate) fn has_record(&self, record: &SegmentRecord) -> bool {
+        self.with_catalog(record.partition(), |state| state.has_record(record)) == Some(true)
     }
 
     /// Applies `DeleteStarted` records to the catalog before they are written. A write can still succeed long
     /// after it has timed out, so this broker must not rely on these segments again, whatever its outcome.
-    pub(crate) fn anticipate(&self, records: &[SegmentRecord]) {
+    pub(crate) fn anticipate_deletions(&self, records: &[SegmentRecord]) {
         let catalogs = self.catalogs();
         for record in records {
             let (SegmentRecord::Changed(change), Some(index)) =
@@ -264,7 +264,7 @@ impl RemoteMetadataLog {
                 continue;
             };
             let mut state = catalogs.partition(index).write();
-            if !state.has(record) {
+            if !state.has_record(record) {
                 state.unconfirmed.insert(change.id);
                 state.catalog.apply(record.clone());
             }
@@ -293,7 +293,7 @@ impl RemoteMetadataLog {
         }
         let mut changes = self.changes();
         let applied = async {
-            while !records.iter().all(|record| self.has(record)) && changes.changed().await.is_ok() {}
+            while !records.iter().all(|record| self.has_record(record)) && changes.changed().await.is_ok() {}
         };
         timeout(limit, applied).await.map_err(|_| {
             format!("this broker cannot read its writes to {REMOTE_METADATA_TOPIC}. Check its leaders")

@@ -188,7 +188,7 @@ impl Owner {
     /// Returns the reason why this broker must not overwrite the metadata in the bucket with its own, if the
     /// last round has found one. Makes no request.
     #[must_use]
-    pub fn hold(&self) -> Option<&'static str> {
+    pub fn hold_reason(&self) -> Option<&'static str> {
         match self.last_round.borrow().status {
             OwnershipStatus::Owns(ownership) => ownership.hold_reason(),
             _ => None,

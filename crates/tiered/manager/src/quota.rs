@@ -16,15 +16,15 @@ impl Quota {
             let needed_ms = samples.sum(now.0) * 1000.0 / quota.bytes_per_second.max(1) as f64;
             (needed_ms.ceil() as i64 - samples.window_ms(now.0)).max(0)
         };
-        self.with(quota, delay).unwrap_or(0)
+        self.with_samples(quota, delay).unwrap_or(0)
     }
 
     /// Adds bytes that were transferred. `now` is monotonic.
     pub(crate) fn record(&self, quota: &RemoteQuota, now: Millis, bytes: usize) {
-        self.with(quota, |samples| samples.add(now.0, bytes as f64));
+        self.with_samples(quota, |samples| samples.add(now.0, bytes as f64));
     }
 
-    fn with<T>(&self, quota: &RemoteQuota, f: impl FnOnce(&mut SlidingWindow) -> T) -> Option<T> {
+    fn with_samples<T>(&self, quota: &RemoteQuota, f: impl FnOnce(&mut SlidingWindow) -> T) -> Option<T> {
         // As in Kafka, only the rate can change while the broker runs.
         let count = usize::try_from(quota.windows).unwrap_or(1);
         let empty = || SlidingWindow::new(count, i64::from(quota.window_seconds) * 1000);

@@ -179,10 +179,10 @@ impl Reader {
         let mut caches = self.caches.lock();
         (caches.layouts.limits, caches.chunks.limits) = limits;
         let result = f(&mut caches, self.clock.ticks());
-        let of_layouts = caches.layouts.downloads();
-        let of_chunks = caches.chunks.downloads();
-        self.counts.pending_reads.set((of_layouts.0 + of_chunks.0) as i64);
-        self.counts.running_reads.set((of_layouts.1 + of_chunks.1) as i64);
+        let layout_downloads = caches.layouts.queued_and_running();
+        let chunk_downloads = caches.chunks.queued_and_running();
+        self.counts.pending_reads.set((layout_downloads.0 + chunk_downloads.0) as i64);
+        self.counts.running_reads.set((layout_downloads.1 + chunk_downloads.1) as i64);
         self.counts.cache_bytes.set(caches.chunks.bytes().cast_signed());
         self.counts.index_bytes.set(caches.layouts.bytes().cast_signed());
         let layouts = mem::take(&mut caches.layouts.effects);
@@ -223,7 +223,7 @@ impl Reader {
         id: TopicPartitionId,
         f: impl FnOnce(&PartitionSegments) -> CachePoll<T>,
     ) -> CachePoll<T> {
-        self.metadata.with(id, f).unwrap_or(Poll::Pending)
+        self.metadata.with_segments(id, f).unwrap_or(Poll::Pending)
     }
 
     /// True if the fetch quota is exceeded (KIP-956). The partition is woken when the delay is over.
@@ -252,13 +252,13 @@ impl Reader {
 
 impl RemoteLogs for Reader {
     fn uploaded_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset> {
-        self.metadata.with(replica.id(), |segments| segments.copied_end(log))
+        self.metadata.with_segments(replica.id(), |segments| segments.copied_end(log))
     }
 
     fn verified_end(&self, replica: &Replica, log: &Lineage, wanted: Offset) -> Offset {
         let verified =
             |all: &PartitionSegments| self.offloads.verified_end(all, log, wanted, self.clock.ticks());
-        self.metadata.with(replica.id(), verified).unwrap_or(log.local_start)
+        self.metadata.with_segments(replica.id(), verified).unwrap_or(log.local_start)
     }
 
     fn is_retention_paused_after_restore(&self) -> bool {
@@ -280,7 +280,7 @@ impl RemoteLogs for Reader {
             self.with_caches(|caches, now| caches.read(segments, log, read, now))
         });
         let result = ready!(self.to_replica_result(replica, result));
-        let counts = self.counts.of(&replica.name().topic);
+        let counts = self.counts.for_topic(&replica.name().topic);
         counts.fetch_requests.add(1);
         let bytes: usize = result.iter().flat_map(|records| &records.parts).map(|part| part.len()).sum();
         if bytes > 0 {
@@ -310,7 +310,7 @@ impl RemoteLogs for Reader {
         self.to_replica_result(replica, result)
     }
 
-    fn head(
+    fn remote_prefix(
         &self,
         replica: &Replica,
         end: Offset,
@@ -321,7 +321,7 @@ impl RemoteLogs for Reader {
         // A follower wants to begin its local log at `end`, and needs the epochs and producer state from the
         // segment before that offset. Wait until the catalog has been read, and then until it has the
         // segment, because it may lag behind the leader's.
-        let Some(found) = self.metadata.with(replica.id(), find) else { return Poll::Pending };
+        let Some(found) = self.metadata.with_segments(replica.id(), find) else { return Poll::Pending };
         let Some(segment) = found else {
             self.report_missing_prefix(replica, last, epoch);
             return Poll::Pending;
@@ -329,7 +329,7 @@ impl RemoteLogs for Reader {
         self.problems.lock().end(ProblemKey::MissingPrefix(replica.id()));
         let layout = self.with_caches(|caches, now| caches.layout(&segment, now));
         let layout = ready!(self.to_replica_result(replica, layout));
-        let counts = self.counts.of(&replica.name().topic);
+        let counts = self.counts.for_topic(&replica.name().topic);
         counts.aux_requests.add(1);
         counts.aux_errors.add(u64::from(layout.is_err()));
         Poll::Ready(layout.map(|layout| RemotePrefix {

@@ -107,7 +107,7 @@ pub fn read<'a>(
 /// # Errors
 /// If the store fails, or the last segment was deleted after the listing.
 #[must_use]
-pub fn chain(
+pub fn recover_log(
     bucket: &Bucket,
     mut segments: Vec<RemoteSegment>,
     remote: Range<Offset>,
@@ -117,7 +117,7 @@ pub fn chain(
         let newest_epoch = segments.last().and_then(|last| last.epochs.last()).map_or(0, |(epoch, _)| *epoch);
         let mut problems = Vec::new();
         // Drop the newest segments until one has intact indexes.
-        let mut chain = loop {
+        let mut recovered = loop {
             let Some(last) = segments.last() else {
                 break RecoveredLog::new(segments, &[], Default::default(), remote);
             };
@@ -130,14 +130,14 @@ pub fn chain(
             }
             segments.pop();
         };
-        chain.newest_epoch = newest_epoch;
-        if let Some(one) = chain.segments.first() {
-            let name = format!("{}-{}", one.topic, one.partition.partition);
-            for gap in &chain.gaps {
+        recovered.newest_epoch = newest_epoch;
+        if let Some(segment) = recovered.segments.first() {
+            let name = format!("{}-{}", segment.topic, segment.partition.partition);
+            for gap in &recovered.gaps {
                 problems.push(format!("{name} has no segment for offsets {} to {}", gap.start, gap.end - 1));
             }
         }
-        Ok((chain, problems))
+        Ok((recovered, problems))
     })
 }
 
@@ -146,7 +146,7 @@ pub(crate) async fn indexes(
     bucket: &Bucket,
     segment: &RemoteSegment,
 ) -> Result<Result<Indexes, FormatError>, BucketError> {
-    let names = match ObjectNames::of(bucket.prefix(), segment) {
+    let names = match ObjectNames::for_segment(bucket.prefix(), segment) {
         Ok(names) => names,
         Err(why) => return Ok(Err(why)),
     };

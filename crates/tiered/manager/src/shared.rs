@@ -126,7 +126,10 @@ impl Leadership {
     ///
     /// # Errors
     /// The error of `work`, or a message saying that the leadership has ended.
-    pub(crate) async fn run<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    pub(crate) async fn run_while_current<T>(
+        &self,
+        work: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
         let ended = async {
             let mut images = self.shared.image.watch();
             while self.is_current() {
@@ -157,7 +160,7 @@ impl Leadership {
 pub(crate) const NO_DISK: &str = "the local log is not available. Check this broker's disk";
 
 /// Returns the log in the form that the core expects.
-pub(crate) fn local(log: &LeaderLog) -> LocalLog<'_> {
+pub(crate) fn local_log(log: &LeaderLog) -> LocalLog<'_> {
     LocalLog { lineage: &log.lineage, segments: &log.segments, last_stable_offset: log.last_stable_offset }
 }
 

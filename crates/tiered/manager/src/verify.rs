@@ -25,8 +25,8 @@ pub(crate) async fn verify(bucket: &Bucket, segment: &RemoteSegment) -> Result<(
             "{bucket} has no intact {name}. Check that all brokers see the same ottla.remote.storage.url"
         ))
     };
-    let names =
-        ObjectNames::of(bucket.prefix(), segment).map_err(|error| VerifyError::Incomplete(error.0))?;
+    let names = ObjectNames::for_segment(bucket.prefix(), segment)
+        .map_err(|error| VerifyError::Incomplete(error.0))?;
     let json = match bucket.get(&names.manifest, MAX_MANIFEST_BYTES).await {
         Err(error) if error.is_missing() || error.has_wrong_size() => return Err(lacks(&names.manifest)),
         json => json?,

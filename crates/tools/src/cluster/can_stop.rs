@@ -56,7 +56,9 @@ fn reasons(
             few(without_spare)
         ));
     }
-    if let Some(Node { address: (host, port), .. }) = snapshot.silent().find(|node| node.id == id) {
+    if let Some(Node { address: (host, port), .. }) =
+        snapshot.unresponsive_brokers().find(|node| node.id == id)
+    {
         reasons.push(format!("The broker may still serve clients, but does not answer at {host}:{port}."));
     }
     match quorum {

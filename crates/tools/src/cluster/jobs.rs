@@ -181,7 +181,9 @@ async fn prepare(
         sleep(SAMPLE).await;
         snapshot = watcher.snapshot().await?;
         // A dead broker still leads its partitions until the controller fences it.
-        let Some(Node { id, address: (host, port), .. }) = snapshot.silent().next() else { break };
+        let Some(Node { id, address: (host, port), .. }) = snapshot.unresponsive_brokers().next() else {
+            break;
+        };
         match round {
             1 => output.line_now(format_args!("Broker {id} does not respond. Waiting until it is fenced.")),
             MAX_FENCING_SNAPSHOTS => {
@@ -192,7 +194,7 @@ async fn prepare(
     }
     // The operator reviews the plan, so an offline log directory counts as lost without waiting for a
     // timeout.
-    goals.failed_dirs = snapshot.cluster.with_offline_dirs();
+    goals.failed_dirs = snapshot.cluster.brokers_with_offline_dirs();
     let plan = plan(&snapshot.cluster, goals);
     check_plan(&snapshot.cluster, &plan, goals)?;
     Ok((snapshot, plan))

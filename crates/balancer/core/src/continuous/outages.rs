@@ -77,23 +77,24 @@ impl ObservedOutages {
         now: Millis,
         goals: &mut Goals,
     ) -> Option<OutageStarts> {
-        let before = std::mem::take(&mut self.0);
+        let previously_observed = std::mem::take(&mut self.0);
         let mut starts = OutageStarts::new();
-        let brokers = (OutageKind::Broker, down(cluster), &mut goals.leaving);
-        let mut offline = cluster.with_offline_dirs();
+        let brokers = (OutageKind::Broker, down_brokers(cluster), &mut goals.leaving);
+        let mut offline = cluster.brokers_with_offline_dirs();
         // An unresponsive broker reports no directories, which must not end their outage.
         let silent = cluster.brokers.iter().filter(|it| !it.running).map(|it| it.id);
         offline.extend(silent.filter(|id| {
-            before.contains_key(&(OutageKind::Dir, *id)) || outages.start(OutageKind::Dir, *id).is_some()
+            previously_observed.contains_key(&(OutageKind::Dir, *id))
+                || outages.start(OutageKind::Dir, *id).is_some()
         }));
         let dirs = (OutageKind::Dir, offline, &mut goals.failed_dirs);
         for (kind, ids, timed_out) in [brokers, dirs] {
             for id in ids {
-                let first = before.get(&(kind, id)).copied().unwrap_or(now);
-                self.0.insert((kind, id), first);
+                let first_seen = previously_observed.get(&(kind, id)).copied().unwrap_or(now);
+                self.0.insert((kind, id), first_seen);
                 // The outage is measured in two ways: `seen_ms` by this balancer's own observation, and
                 // `stored_ms` from the stored start time, which only counts after `OWN_INTERVALS`.
-                let seen_ms = now.since(first);
+                let seen_ms = now.since(first_seen);
                 let stored = outages.start(kind, id);
                 let start = stored.unwrap_or(outages.wall.0.saturating_sub(seen_ms));
                 let is_confirmed = seen_ms >= policy.interval_ms.saturating_mul(OWN_INTERVALS);
@@ -112,7 +113,7 @@ impl ObservedOutages {
 }
 
 /// Returns the brokers that are down.
-fn down(cluster: &Cluster) -> BTreeSet<NodeId> {
+fn down_brokers(cluster: &Cluster) -> BTreeSet<NodeId> {
     let mut down: BTreeSet<NodeId> =
         cluster.brokers.iter().filter(|it| !it.running).map(|it| it.id).collect();
     // A broker with in-sync replicas is working, even if it does not respond to this node.

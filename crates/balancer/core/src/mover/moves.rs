@@ -6,7 +6,7 @@ use crate::{Cluster, Goals, Move, Partition, Reason, Topic};
 
 impl Move {
     /// Returns the partition's ongoing reassignment as a move. If there is none, the move changes nothing.
-    pub(crate) fn of(topic: &Topic, partition: &Partition) -> Self {
+    pub(crate) fn from_reassignment(topic: &Topic, partition: &Partition) -> Self {
         Self {
             topic: topic.name.clone(),
             topic_id: topic.id,
@@ -47,12 +47,13 @@ impl Move {
     /// left.
     #[must_use]
     pub fn is_urgent(&self, cluster: &Cluster, goals: &Goals) -> bool {
-        let replaces = |partition| cluster.lost(goals, partition).any(|id| !self.to.contains(&id));
-        self.to.len() < self.from.len() || self.find(cluster).is_some_and(replaces)
+        let replaces_lost_replica =
+            |partition| cluster.brokers_with_lost_replica(goals, partition).any(|id| !self.to.contains(&id));
+        self.to.len() < self.from.len() || self.find_partition(cluster).is_some_and(replaces_lost_replica)
     }
 
     /// Finds the partition, unless its topic was deleted.
-    pub(super) fn find<'a>(&self, cluster: &'a Cluster) -> Option<&'a Partition> {
+    pub(super) fn find_partition<'a>(&self, cluster: &'a Cluster) -> Option<&'a Partition> {
         let (topic, partition) = cluster.partition(&self.topic, self.index)?;
         (topic.id == self.topic_id).then_some(partition)
     }

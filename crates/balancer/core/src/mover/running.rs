@@ -38,7 +38,7 @@ pub(super) struct RunningMove {
     /// True if this mover has cancelled it.
     is_cancelled: bool,
     /// Time at which the move started, or time of the last snapshot that showed it running.
-    since: Millis,
+    last_seen_at: Millis,
     /// Time at which the move started, or time of the last change of its target.
     targeted_at: Millis,
     /// Time at which the preferred leader election was first requested.
@@ -80,8 +80,9 @@ pub(super) fn adoptable_move(
 ) -> Option<Move> {
     let [_, fetching] = &topic.throttled.0;
     let is_own = partition.adding.iter().any(|broker| throttle::has_own(fetching, partition.index, *broker));
-    let is_stuck = cluster.lost(goals, partition).any(|id| !partition.removing.contains(&id));
-    (is_own || is_stuck).then(|| Move::of(topic, partition))
+    let is_stuck =
+        cluster.brokers_with_lost_replica(goals, partition).any(|id| !partition.removing.contains(&id));
+    (is_own || is_stuck).then(|| Move::from_reassignment(topic, partition))
 }
 
 /// Returns the log directory that contains a broker's replica.
@@ -101,8 +102,11 @@ fn rollback_dirs<'a>(cluster: &'a Cluster, partition: &Partition) -> impl Iterat
 impl RunningMove {
     /// True if the snapshot shows this move, and it cannot complete.
     pub(super) fn is_blocked(&self, cluster: &Cluster) -> bool {
-        let same = |now: &&Partition| now.target().eq(self.planned.to.iter().copied());
-        self.planned.find(cluster).filter(same).is_some_and(|partition| cluster.is_blocked(partition))
+        let has_planned_target = |now: &&Partition| now.target().eq(self.planned.to.iter().copied());
+        self.planned
+            .find_partition(cluster)
+            .filter(has_planned_target)
+            .is_some_and(|partition| cluster.is_blocked(partition))
     }
 
     /// Adopts a move that is already running.
@@ -112,7 +116,7 @@ impl RunningMove {
             is_new: false,
             was_seen: true,
             is_cancelled: false,
-            since: now,
+            last_seen_at: now,
             targeted_at: now,
             election_requested_at: None,
         }
@@ -136,7 +140,7 @@ impl RunningMove {
     /// Returns the bytes that remain to be copied, which are all planned bytes until a snapshot shows the
     /// move.
     pub(super) fn bytes_left(&self, cluster: &Cluster) -> u64 {
-        match self.planned.find(cluster) {
+        match self.planned.find_partition(cluster) {
             Some(partition) if self.was_seen => partition.bytes_left(),
             _ => self.planned.bytes,
         }
@@ -153,7 +157,9 @@ impl RunningMove {
         actions: &mut Actions,
     ) -> MoveStatus {
         self.is_new = false;
-        let Some(partition) = self.planned.find(cluster) else { return MoveStatus::Ended(PlanEnd::Done) };
+        let Some(partition) = self.planned.find_partition(cluster) else {
+            return MoveStatus::Ended(PlanEnd::Done);
+        };
         if is_stranded(cluster, goals, partition) {
             return MoveStatus::Ended(PlanEnd::Outdated);
         }
@@ -161,10 +167,10 @@ impl RunningMove {
         let has_target = partition.target().eq(to.iter().copied());
         if partition.is_moving() && has_target {
             self.was_seen = true;
-            self.since = now;
+            self.last_seen_at = now;
             return self.cancel_or_retarget(cluster, goals, is_stopping, now, actions);
         }
-        let is_early = now < self.since.plus(GRACE_MS);
+        let is_in_grace_period = now < self.last_seen_at.plus(GRACE_MS);
         // The directories of a broker that is down are unknown, so its replica is assumed to have arrived.
         let has_dir = |(broker, path)| dir_of(cluster, partition, broker).is_none_or(|now| now.path == path);
         if has_target && self.planned.changing_dirs().all(has_dir) {
@@ -186,7 +192,7 @@ impl RunningMove {
             partition.replicas.len() == from.len() && partition.brokers().all(|it| from.contains(&it));
         // The snapshot shows neither the move nor its result. During the grace period it may be stale. After
         // that, the old replicas mean that another tool has cancelled the move.
-        match (self.is_cancelled, is_early) {
+        match (self.is_cancelled, is_in_grace_period) {
             (false, true) => MoveStatus::NotVisible,
             (false, false) if is_undone && self.planned.copies_data() => {
                 MoveStatus::Ended(PlanEnd::Cancelled)
@@ -208,29 +214,37 @@ impl RunningMove {
         let Some((topic, partition)) = cluster.partition(&self.planned.topic, self.planned.index) else {
             return MoveStatus::Runs;
         };
-        let is_new = |id: &NodeId| partition.adding.contains(id);
+        let is_added = |id: &NodeId| partition.adding.contains(id);
         // A running broker may not have created the log of a new replica yet, so that replica does not count
         // as lost during `CREATION_MS`.
         let may_appear =
-            |id: &NodeId| is_new(id) && cluster.is_running(*id) && now < self.targeted_at.plus(CREATION_MS);
-        let is_stuck =
-            cluster.lost(goals, partition).any(|id| self.planned.to.contains(&id) && !may_appear(&id));
-        let must_leave = partition.target().any(|id| is_new(&id) && must_drain(cluster, goals, id));
+            |id: &NodeId| is_added(id) && cluster.is_running(*id) && now < self.targeted_at.plus(CREATION_MS);
+        let is_stuck = cluster
+            .brokers_with_lost_replica(goals, partition)
+            .any(|id| self.planned.to.contains(&id) && !may_appear(&id));
+        let must_leave = partition.target().any(|id| is_added(&id) && must_drain(cluster, goals, id));
         // A stuck move is still useful if one of its new replicas has caught up, or if it replaces a failed
         // replica.
-        let has_copy = partition.replicas.iter().any(|it| it.in_sync && is_new(&it.broker));
+        let has_caught_up_replica =
+            partition.replicas.iter().any(|replica| replica.in_sync && is_added(&replica.broker));
         // Whether the move replaces a failed replica is read from the snapshot and not from this mover's
         // goals, because another command may have started it.
-        let restores = partition
+        let replaces_failed_replica = partition
             .replicas
             .iter()
-            .any(|it| partition.removing.contains(&it.broker) && !cluster.is_healthy(it));
-        let is_useless =
-            if is_stuck { partition.is_reassigning() && !has_copy && !restores } else { must_leave };
+            .any(|replica| partition.removing.contains(&replica.broker) && !cluster.is_healthy(replica));
+        let is_useless = if is_stuck {
+            partition.is_reassigning() && !has_caught_up_replica && !replaces_failed_replica
+        } else {
+            must_leave
+        };
         // Even a mover that stops does not cancel a move whose new replica has caught up while an old one is
         // unhealthy, because the partition would lose a healthy replica.
-        let lacks_old = partition.replicas.iter().any(|it| !is_new(&it.broker) && !cluster.is_healthy(it));
-        let must_end = is_useless || (is_stopping && !(lacks_old && has_copy));
+        let has_unhealthy_old_replica = partition
+            .replicas
+            .iter()
+            .any(|replica| !is_added(&replica.broker) && !cluster.is_healthy(replica));
+        let must_end = is_useless || (is_stopping && !(has_unhealthy_old_replica && has_caught_up_replica));
         if must_end && self.may_cancel(cluster, goals, topic, partition) {
             // The move ends once a later snapshot no longer shows it.
             self.cancel(cluster, goals, partition, actions);
@@ -248,7 +262,7 @@ impl RunningMove {
     }
 
     /// True if the move changes the replication factor, and this mover was asked for that.
-    fn resizes(&self, goals: &Goals) -> bool {
+    fn is_requested_resize(&self, goals: &Goals) -> bool {
         goals.resizes(&self.planned.topic) && self.planned.from.len() != self.planned.to.len()
     }
 
@@ -262,26 +276,30 @@ impl RunningMove {
         // If the numbers of added and removed replicas differ, the target may have been changed. The replicas
         // that the earlier target added then count as old ones, so a cancellation would keep them and change
         // the replication factor.
-        if partition.adding.len() != partition.removing.len() && !self.resizes(goals) {
+        if partition.adding.len() != partition.removing.len() && !self.is_requested_resize(goals) {
             return false;
         }
         // An unresponsive broker may be down or merely slow, so assume the worst: a new replica on it counts
         // as one that the cancellation loses, and an old replica on it does not count as one that stays.
         let in_sync = || partition.replicas.iter().filter(|it| it.in_sync);
-        let stay =
+        let staying =
             in_sync().filter(|it| cluster.is_running(it.broker) && !partition.adding.contains(&it.broker));
-        let lost = in_sync().filter(|it| partition.adding.contains(&it.broker)).count();
-        let stay = stay.count();
+        let in_sync_added = in_sync().filter(|it| partition.adding.contains(&it.broker)).count();
+        let staying = staying.count();
         // The replicas that stay must satisfy `min.insync.replicas`, capped at the size of the target and at
         // the current number of in-sync replicas. At least one must stay.
-        stay >= topic.min_in_sync.min(partition.target().count()).min(stay + lost).max(1)
+        staying >= topic.min_in_sync.min(partition.target().count()).min(staying + in_sync_added).max(1)
     }
 
     /// Adds the requests that cancel the reassignment and the moves between log directories.
     fn cancel(&mut self, cluster: &Cluster, goals: &Goals, partition: &Partition, actions: &mut Actions) {
         self.is_cancelled = true;
         if partition.is_reassigning() {
-            let list = if self.resizes(goals) { &mut actions.resizes } else { &mut actions.reassignments };
+            let list = if self.is_requested_resize(goals) {
+                &mut actions.resizes
+            } else {
+                &mut actions.reassignments
+            };
             list.push((self.planned.name(), None));
         }
         let back = rollback_dirs(cluster, partition);

@@ -19,9 +19,9 @@ use crate::{Cluster, Dir, Goals, Move};
 
 /// Weight of one slot, and of a move that copies data. A move of an empty partition has the weight 1, so this
 /// many of them share a slot.
-const EMPTY_PER_MOVE: usize = 16;
+const SLOT_WEIGHT: usize = 16;
 /// Maximum number of concurrent moves that only change the leader. Further ones wait.
-const LEADER_CHANGES: usize = 250;
+const MAX_LEADER_CHANGES: usize = 250;
 
 /// The work that the running moves give to each broker.
 pub(super) struct Slots<'a> {
@@ -32,27 +32,27 @@ pub(super) struct Slots<'a> {
     weights: BTreeMap<NodeId, usize>,
     /// The share of `weights` that comes from urgent moves that are still copying. Urgent moves wait only for
     /// these.
-    urgent: BTreeMap<NodeId, usize>,
+    urgent_weights: BTreeMap<NodeId, usize>,
     /// For each broker, the number of healthy replicas of the first partition whose urgent move is waiting
     /// for a slot there. Partitions with more healthy replicas must leave one slot free for it.
     claims: BTreeMap<NodeId, usize>,
     /// Bytes that running moves will still copy into each log directory.
-    incoming: BTreeMap<(NodeId, &'a str), u64>,
+    incoming_bytes: BTreeMap<(NodeId, &'a str), u64>,
     leader_changes: usize,
 }
 
 impl<'a> Slots<'a> {
     pub(super) fn new(cluster: &'a Cluster, goals: &'a Goals, moves_per_broker: usize) -> Self {
-        let capacity = moves_per_broker.max(1).saturating_mul(EMPTY_PER_MOVE);
-        let incoming = BTreeMap::new();
+        let capacity = moves_per_broker.max(1).saturating_mul(SLOT_WEIGHT);
+        let incoming_bytes = BTreeMap::new();
         Self {
             cluster,
             goals,
             capacity,
             weights: BTreeMap::new(),
-            urgent: BTreeMap::new(),
+            urgent_weights: BTreeMap::new(),
             claims: BTreeMap::new(),
-            incoming,
+            incoming_bytes,
             leader_changes: 0,
         }
     }
@@ -66,23 +66,30 @@ impl<'a> Slots<'a> {
         let may_be_down = |id| is_urgent && planned.from.contains(&id) && planned.copies_data();
         // The controller rejects a target that includes a cordoned broker, even if that broker already has
         // the replica.
-        let takes = |id: &NodeId| {
-            self.cluster.broker(*id).is_some_and(|it| (it.running || may_be_down(it.id)) && !it.is_cordoned())
+        let can_host_replica = |id: &NodeId| {
+            self.cluster
+                .broker(*id)
+                .is_some_and(|broker| (broker.running || may_be_down(broker.id)) && !broker.is_cordoned())
         };
-        if planned.from != planned.to && !planned.to.iter().all(takes) {
+        if planned.from != planned.to && !planned.to.iter().all(can_host_replica) {
             return false;
         }
         if !planned.copies_data() {
-            return self.leader_changes < LEADER_CHANGES;
+            return self.leader_changes < MAX_LEADER_CHANGES;
         }
-        let Some(partition) = planned.find(self.cluster) else { return false };
-        let weights = if is_urgent { &self.urgent } else { &self.weights };
+        let Some(partition) = planned.find_partition(self.cluster) else { return false };
+        let weights = if is_urgent { &self.urgent_weights } else { &self.weights };
         let healthy_replicas = self.cluster.healthy_replicas(partition);
         // One slot is kept free on a broker where a partition with fewer healthy replicas is waiting.
-        let claimed = |id| {
-            if self.claims.get(&id).is_some_and(|of| *of < healthy_replicas) { EMPTY_PER_MOVE } else { 0 }
+        let claimed_weight = |id| {
+            if self.claims.get(&id).is_some_and(|claimant_replicas| *claimant_replicas < healthy_replicas) {
+                SLOT_WEIGHT
+            } else {
+                0
+            }
         };
-        let has_slot = |id| weights.get(&id).unwrap_or(&0) + claimed(id) + weight(planned) <= self.capacity;
+        let has_slot =
+            |id| weights.get(&id).unwrap_or(&0) + claimed_weight(id) + weight(planned) <= self.capacity;
         if !self.busy_brokers(planned).all(has_slot) {
             if is_urgent {
                 for id in self.busy_brokers(planned) {
@@ -94,7 +101,8 @@ impl<'a> Slots<'a> {
         let has_room = |id| {
             self.destination(planned, id).is_some_and(|dir| {
                 // The directory needs space for this partition and for what running moves have yet to copy.
-                let bytes = self.incoming.get(&(id, &dir.path)).unwrap_or(&0).saturating_add(partition.bytes);
+                let bytes =
+                    self.incoming_bytes.get(&(id, &dir.path)).unwrap_or(&0).saturating_add(partition.bytes);
                 let room = u64::try_from(dir.bytes_below_limit(self.goals.disk_limit_percent));
                 !dir.cordoned && !dir.offline && (bytes == 0 || room.is_ok_and(|room| bytes <= room))
             })
@@ -104,28 +112,31 @@ impl<'a> Slots<'a> {
 
     /// True if a running move will free a slot for urgent moves. If none will, waiting does not help them.
     pub(super) fn will_free_urgent(&self) -> bool {
-        !self.urgent.is_empty() || self.leader_changes > 0
+        !self.urgent_weights.is_empty() || self.leader_changes > 0
     }
 
     /// Accounts for a running move.
     pub(super) fn occupy(&mut self, planned: &Move) {
         self.leader_changes += usize::from(!planned.copies_data());
-        let Some(partition) = planned.find(self.cluster) else { return };
-        let fetches = |id| self.cluster.is_running(id) && partition.replica(id).is_none_or(|it| !it.in_sync);
-        let is_copying = partition.leader >= 0 && planned.adding().any(fetches);
+        let Some(partition) = planned.find_partition(self.cluster) else { return };
+        let is_catching_up =
+            |id| self.cluster.is_running(id) && partition.replica(id).is_none_or(|replica| !replica.in_sync);
+        let is_copying = partition.leader >= 0 && planned.adding().any(is_catching_up);
         let delays_urgent = is_copying && planned.is_urgent(self.cluster, self.goals);
         for id in self.busy_brokers(planned) {
             *self.weights.entry(id).or_default() += weight(planned);
             if delays_urgent {
-                *self.urgent.entry(id).or_default() += weight(planned);
+                *self.urgent_weights.entry(id).or_default() += weight(planned);
             }
         }
         for id in receivers(planned) {
             // The bytes that have already arrived: in the future log for a move between log directories, and
             // otherwise in the replica's log.
-            let copied = partition.replica(id).map_or(0, |it| it.future.map_or(it.bytes, |future| future.1));
+            let copied = partition
+                .replica(id)
+                .map_or(0, |replica| replica.future.map_or(replica.bytes, |future| future.1));
             if let Some(dir) = self.destination(planned, id) {
-                let incoming = self.incoming.entry((id, &dir.path)).or_default();
+                let incoming = self.incoming_bytes.entry((id, &dir.path)).or_default();
                 *incoming = incoming.saturating_add(partition.bytes.saturating_sub(copied));
             }
         }
@@ -133,7 +144,8 @@ impl<'a> Slots<'a> {
 
     /// Returns the brokers that send or receive a copy.
     fn busy_brokers<'m>(&self, planned: &'m Move) -> impl Iterator<Item = NodeId> + use<'m> {
-        let sends = if planned.adding().next().is_some() { planned.find(self.cluster) } else { None };
+        let sends =
+            if planned.adding().next().is_some() { planned.find_partition(self.cluster) } else { None };
         receivers(planned).chain(sends.map(|partition| partition.leader))
     }
 
@@ -149,7 +161,7 @@ impl<'a> Slots<'a> {
 
 /// Returns the weight of a move: 1 for an empty partition, and otherwise a full slot.
 fn weight(planned: &Move) -> usize {
-    if planned.bytes == 0 { 1 } else { EMPTY_PER_MOVE }
+    if planned.bytes == 0 { 1 } else { SLOT_WEIGHT }
 }
 
 /// Returns the brokers that get a copy.

@@ -19,34 +19,41 @@ pub(super) fn other_target(
         let room = u64::try_from(dir.bytes_below_limit(goals.disk_limit_percent));
         !dir.cordoned && !dir.offline && room.is_ok_and(|room| partition.bytes <= room)
     };
-    let takes = |broker: &Broker| {
+    let can_host_replica = |broker: &Broker| {
         let is_able = match partition.replica(broker.id) {
             Some(replica) => !cluster.is_lost(goals, partition, replica),
             None => broker.dirs.iter().any(has_room),
         };
         is_able && broker.running && !must_drain(cluster, goals, broker.id)
     };
-    let old: Vec<_> = partition.target().collect();
-    let mut to = old.clone();
+    let old_target: Vec<_> = partition.target().collect();
+    let mut to = old_target.clone();
     // The search starts at a different broker for each partition, so that one broker does not receive all
     // copies.
     let count = cluster.brokers.len();
     let brokers = cluster.brokers.iter().cycle().skip(partition.index as usize % count.max(1)).take(count);
-    let must_go =
-        |id| must_drain(cluster, goals, id) || cluster.lost(goals, partition).any(|lost| lost == id);
-    for &gone in old.iter().filter(|id| must_go(**id)) {
-        let mut next: Vec<_> = to.iter().copied().filter(|id| *id != gone).collect();
-        let best =
-            brokers.clone().filter(|broker| takes(broker) && !to.contains(&broker.id)).min_by_key(|broker| {
-                let in_rack = next.iter().filter(|id| cluster.rack(**id) == broker.rack.as_deref()).count();
+    let must_go = |id| {
+        must_drain(cluster, goals, id)
+            || cluster.brokers_with_lost_replica(goals, partition).any(|lost| lost == id)
+    };
+    for &replaced in old_target.iter().filter(|id| must_go(**id)) {
+        let mut candidate_target: Vec<_> = to.iter().copied().filter(|id| *id != replaced).collect();
+        let best = brokers
+            .clone()
+            .filter(|broker| can_host_replica(broker) && !to.contains(&broker.id))
+            .min_by_key(|broker| {
+                let in_rack =
+                    candidate_target.iter().filter(|id| cluster.rack(**id) == broker.rack.as_deref()).count();
                 (in_rack, partition.replica(broker.id).is_none(), broker.has_offline_dir())
             });
-        next.extend(best.map(|broker| broker.id));
-        if best.is_some() && !(goals.keeps_racks && cluster.reduces_rack_diversity(topic, &old, &next)) {
-            to = next;
+        candidate_target.extend(best.map(|broker| broker.id));
+        if best.is_some()
+            && !(goals.keeps_racks && cluster.reduces_rack_diversity(topic, &old_target, &candidate_target))
+        {
+            to = candidate_target;
         }
     }
     // The controller rejects a target that includes a cordoned broker.
     let is_cordoned = |id: &NodeId| cluster.broker(*id).is_some_and(Broker::is_cordoned);
-    (to != old && !to.iter().any(is_cordoned)).then_some(to)
+    (to != old_target && !to.iter().any(is_cordoned)).then_some(to)
 }

@@ -13,13 +13,13 @@ use crate::{
 
 impl Mover {
     /// Returns the changes that throttle the running moves, and no others.
-    pub(super) fn throttles(&mut self, cluster: &Cluster, throttle: Option<u64>) -> Vec<ConfigChange> {
+    pub(super) fn throttle_changes(&mut self, cluster: &Cluster, throttle: Option<u64>) -> Vec<ConfigChange> {
         let mut lists: BTreeMap<&str, [ThrottleEntries; 2]> = BTreeMap::new();
         // A throttle also counts the bytes that producers write, so their traffic is added to the rate.
         // Otherwise a move might never catch up.
         let mut traffic: BTreeMap<NodeId, u64> = BTreeMap::new();
         for planned in self.running.values().map(|run| &run.planned).filter(|planned| planned.copies_data()) {
-            let Some(partition) = planned.find(cluster) else { continue };
+            let Some(partition) = planned.find_partition(cluster) else { continue };
             if planned.adding().next().is_some() {
                 let [sending, fetching] = lists.entry(&planned.topic).or_default();
                 sending.extend(planned.from.iter().map(|broker| (planned.index, *broker)));
@@ -72,17 +72,19 @@ impl Mover {
             (Some(set), Some(new_rate)) => set.abs_diff(new_rate) <= new_rate / 5,
             (set, new_rate) => set == new_rate,
         };
-        let kept = self.rates.get(&broker.id).filter(is_near).copied();
-        self.rates.insert(broker.id, kept.unwrap_or(new_rate));
+        let kept_rate = self.rates.get(&broker.id).filter(is_near).copied();
+        self.rates.insert(broker.id, kept_rate.unwrap_or(new_rate));
         // Rates that the broker already has are overwritten only if this mover has chosen a new value.
-        set_rates(broker, kept.unwrap_or(new_rate), kept.is_none(), changes);
+        set_rates(broker, kept_rate.unwrap_or(new_rate), kept_rate.is_none(), changes);
     }
 }
 
-/// Sets the rates that a broker lacks. With `replaces`, also changes those that the balancer has set.
-fn set_rates(broker: &Broker, rate: Option<u64>, replaces: bool, changes: &mut Vec<ConfigChange>) {
-    for (key, old) in ThrottleRates::KEYS.into_iter().zip(broker.rates.0) {
-        if old != rate && old.is_none_or(|old| replaces && throttle::is_own_rate(old)) {
+/// Sets the rates that a broker lacks. With `overwrites_own`, also changes those that the balancer has set.
+fn set_rates(broker: &Broker, rate: Option<u64>, overwrites_own: bool, changes: &mut Vec<ConfigChange>) {
+    for (key, current_rate) in ThrottleRates::KEYS.into_iter().zip(broker.rates.0) {
+        if current_rate != rate
+            && current_rate.is_none_or(|current_rate| overwrites_own && throttle::is_own_rate(current_rate))
+        {
             let value = rate.map(|rate| rate.to_string());
             changes.push(ConfigChange { resource: Resource::Broker(broker.id), key, value });
         }

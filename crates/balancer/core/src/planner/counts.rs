@@ -6,7 +6,7 @@
 //! bytes.
 //!
 //! - [`even_brokers`] and [`even_dirs`] even out the total counts. [`level`] decides between which bins a
-//!   replica moves, and [`choose`] decides which replica.
+//!   replica moves, and [`choose_slot`] decides which replica.
 //! - [`even_topics`] spreads each topic over the brokers. Where a move would unbalance the totals, it moves a
 //!   replica of another topic in the opposite direction.
 
@@ -60,7 +60,7 @@ impl Units for Replicas<'_, '_> {
     }
 
     fn shift(&mut self, from: usize, to: usize) -> bool {
-        let slot = choose(self.model, from, to, self.model.candidates(from, to));
+        let slot = choose_slot(self.model, from, to, self.model.candidates(from, to));
         slot.is_some_and(|slot| self.model.relocate(slot, to, FillLimit::ToMargin, Reason::Replicas))
     }
 }
@@ -85,26 +85,32 @@ pub(super) fn even_dirs(model: &mut Model<'_>) {
 }
 
 /// Chooses the slot whose move does most for the other goals, so that they need no moves of their own.
-fn choose(model: &Model<'_>, from: usize, to: usize, slots: impl Iterator<Item = usize>) -> Option<usize> {
-    let giver = &model.bins[from];
-    let taker = &model.bins[to];
-    let giving = &model.nodes[giver.node];
-    let taking = &model.nodes[taker.node];
-    let fullest = giving.dirs.clone().map(|dir| model.bins[dir].count).max().unwrap_or(0);
+fn choose_slot(
+    model: &Model<'_>,
+    from: usize,
+    to: usize,
+    slots: impl Iterator<Item = usize>,
+) -> Option<usize> {
+    let from_bin = &model.bins[from];
+    let to_bin = &model.bins[to];
+    let from_broker = &model.nodes[from_bin.node];
+    let to_broker = &model.nodes[to_bin.node];
+    let fullest = from_broker.dirs.clone().map(|dir| model.bins[dir].count).max().unwrap_or(0);
     // Moving replicas of this size would balance bytes and replica counts at the same time.
-    let ideal = (giver.weight[0] - taker.weight[0]) / giver.count.saturating_sub(taker.count).max(1) as f64;
+    let ideal_bytes =
+        (from_bin.weight[0] - to_bin.weight[0]) / from_bin.count.saturating_sub(to_bin.count).max(1) as f64;
     // Partitions with one replica must be spread evenly, or else the leaders cannot be balanced.
-    let singles = giving.single_replica_partitions.cmp(&(taking.single_replica_partitions + 1));
+    let singles = from_broker.single_replica_partitions.cmp(&(to_broker.single_replica_partitions + 1));
     slots.take((COMPARISONS / model.slots.len().max(1)).max(MIN_COMPARED)).min_by_key(|&slot| {
         // In order of priority: fewest added copies, spread of single-replica partitions, fullest log
-        // directory, largest surplus of the topic, and size closest to `ideal`.
+        // directory, largest surplus of the topic, and size closest to `ideal_bytes`.
         let partition = model.partition_of(slot);
         (
             model.cost(slot, to),
             Reverse(if partition.slots.len() == 1 { singles } else { Ordering::Equal }),
             model.slots[slot].dir.map_or(0, |dir| (fullest - model.bins[dir].count) / (1 + fullest / 32)),
-            Reverse(model.surplus(slot, to)),
-            (partition.weight[0] - ideal).abs() as u64,
+            Reverse(model.topic_surplus(slot, to)),
+            (partition.weight[0] - ideal_bytes).abs() as u64,
         )
     })
 }
@@ -132,7 +138,7 @@ fn spread_topic(model: &mut Model<'_>, topic: usize, slack: usize) -> bool {
     let count = |model: &Model<'_>, node| model.topic_counts(topic, node)[0];
     // The tolerance is doubled across racks, because racks of different sizes force their brokers to hold
     // different shares of a topic.
-    let differ = |model: &Model<'_>, from: usize, to: usize| {
+    let exceeds_tolerance = |model: &Model<'_>, from: usize, to: usize| {
         let factor = if model.nodes[from].rack == model.nodes[to].rack { 1 } else { 2 };
         count(model, from) - count(model, to) > factor * (slack as i64 + count(model, to) / 4)
     };
@@ -148,12 +154,12 @@ fn spread_topic(model: &mut Model<'_>, topic: usize, slack: usize) -> bool {
     let steps = model.steps;
     for &from in nodes.iter().rev() {
         for &to in &nodes {
-            if !differ(model, from, to) || model.is_barred(from, to) {
+            if !exceeds_tolerance(model, from, to) || model.is_barred(from, to) {
                 continue;
             }
             let slots = slots_by_node[from].iter().copied();
-            let slots = slots.filter(|&slot| model.slots[slot].node == from && model.allows(slot, to));
-            if let Some(slot) = choose(model, from, to, slots) {
+            let slots = slots.filter(|&slot| model.slots[slot].node == from && model.allows_move(slot, to));
+            if let Some(slot) = choose_slot(model, from, to, slots) {
                 exchange(model, slot, from, to);
             }
         }
@@ -166,8 +172,12 @@ fn spread_topic(model: &mut Model<'_>, topic: usize, slack: usize) -> bool {
 fn exchange(model: &mut Model<'_>, slot: usize, from: usize, to: usize) {
     let mut back = None;
     if model.bins[from].count <= model.bins[to].count {
-        back =
-            choose(model, to, from, model.candidates(to, from).filter(|&one| model.surplus(one, from) > 0));
+        back = choose_slot(
+            model,
+            to,
+            from,
+            model.candidates(to, from).filter(|&one| model.topic_surplus(one, from) > 0),
+        );
         if back.is_none() {
             return;
         }

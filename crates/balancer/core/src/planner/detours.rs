@@ -24,7 +24,7 @@ use super::{disks::FillLimit, model::Model};
 use crate::Reason;
 
 /// Maximum number of a broker's copies that are tried on another broker. Further copies are ignored.
-const TRIED: usize = 64;
+const MAX_COPIES_TRIED: usize = 64;
 /// Maximum number of edges that all searches together may examine. Any remaining detours stay in the plan.
 const MAX_WORK: usize = 30_000_000;
 /// Maximum number of times that the graph is built. Any remaining detours stay in the plan.
@@ -49,15 +49,16 @@ pub(super) fn remove(model: &mut Model<'_>) {
     let open = model.open.clone();
     let mut work = 0;
     for _ in 0..MAX_GRAPHS {
-        work += open.len() * open.len() * TRIED / 8;
+        work += open.len() * open.len() * MAX_COPIES_TRIED / 8;
         // `uses_low_thresholds` is false until a replica has moved, and until then there can be no detour.
         if !model.uses_low_thresholds || work > MAX_WORK {
             return;
         }
         let mut graph = Graph::new(model);
         let steps = model.steps;
-        let mut row =
-            |from| open.iter().map(|&to| graph.edge(model, from, to).map(|(cost, _)| cost)).collect();
+        let mut row = |from| {
+            open.iter().map(|&to| graph.cheapest_edge(model, from, to).map(|(cost, _)| cost)).collect()
+        };
         let mut costs: Vec<Vec<_>> = open.iter().map(|&from| row(from)).collect();
         while let Some(cycle) = negative_cycle(&costs, &mut work) {
             let pairs: Vec<_> = cycle.iter().map(|&(from, to)| (open[from], open[to])).collect();
@@ -66,7 +67,7 @@ pub(super) fn remove(model: &mut Model<'_>) {
             while graph.move_along(model, &pairs) {}
             let mut changed = false;
             for &(from, to) in &cycle {
-                let cost = graph.edge(model, open[from], open[to]).map(|(cost, _)| cost);
+                let cost = graph.cheapest_edge(model, open[from], open[to]).map(|(cost, _)| cost);
                 changed |= std::mem::replace(&mut costs[from][to], cost) != cost;
             }
             if !changed {
@@ -90,20 +91,24 @@ impl Graph {
         }
         copies.iter().for_each(|&slot| graph.copies[model.slots[slot].node].push(slot));
         for slot in others.into_iter().chain(copies) {
-            for left in model.siblings(slot).iter().filter(|one| one.node != one.home.node) {
-                graph.returns.entry((model.slots[slot].node, left.home.node)).or_default().push(slot);
+            for moved_sibling in model.siblings(slot).iter().filter(|one| one.node != one.home.node) {
+                graph
+                    .returns
+                    .entry((model.slots[slot].node, moved_sibling.home.node))
+                    .or_default()
+                    .push(slot);
             }
         }
         graph
     }
 
     /// Returns the cheapest move between two brokers.
-    fn edge(&mut self, model: &Model<'_>, from: usize, to: usize) -> Option<Edge> {
+    fn cheapest_edge(&mut self, model: &Model<'_>, from: usize, to: usize) -> Option<Edge> {
         if from == to {
             return None;
         }
-        let is_valid = |slot: usize| model.slots[slot].node == from && model.allows(slot, to);
-        let priced = |slot: usize| (model.cost(slot, to), Some(slot));
+        let is_valid = |slot: usize| model.slots[slot].node == from && model.allows_move(slot, to);
+        let edge_with_cost = |slot: usize| (model.cost(slot, to), Some(slot));
         // Three kinds of edges can be cheap: a slot returns to a broker that had its partition, the two
         // brokers swap their counts without a move (see `Edge`), or a copy goes to another broker.
         let returning = self.returns.get_mut(&(from, to)).and_then(|slots| {
@@ -112,26 +117,28 @@ impl Graph {
         });
         let exchange = (model.bins[from].count + 1 == model.bins[to].count).then_some((0, None));
         let copies = self.copies[from].iter().copied().filter(|&slot| model.slots[slot].node == from);
-        let copy =
-            copies.take(if model.is_barred(from, to) { 0 } else { TRIED }).find(|&slot| is_valid(slot));
-        let cheap = returning.into_iter().chain(copy).map(priced).chain(exchange).min();
+        let copy = copies
+            .take(if model.is_barred(from, to) { 0 } else { MAX_COPIES_TRIED })
+            .find(|&slot| is_valid(slot));
+        let cheap = returning.into_iter().chain(copy).map(edge_with_cost).chain(exchange).min();
         // The remaining moves copy an original replica. A partition without a copy is preferred, because
         // another edge of the cycle may need one that has a copy, and a cycle can use each partition only
         // once.
         let has_moved = |&slot: &usize| model.partition_of(slot).slots.clone().any(|one| model.is_copy(one));
-        cheap.or_else(|| model.candidates(from, to).take(4).min_by_key(has_moved).map(priced))
+        cheap.or_else(|| model.candidates(from, to).take(4).min_by_key(has_moved).map(edge_with_cost))
     }
 
     /// Moves one replica along each edge of a cycle, if that saves a copy.
     fn move_along(&mut self, model: &mut Model<'_>, cycle: &[(usize, usize)]) -> bool {
-        let edges: Option<Vec<_>> = cycle.iter().map(|&(from, to)| self.edge(model, from, to)).collect();
+        let edges: Option<Vec<_>> =
+            cycle.iter().map(|&(from, to)| self.cheapest_edge(model, from, to)).collect();
         let Some(edges) = edges else { return false };
         // The cycle is applied only if its slots belong to different partitions and its total cost is
         // negative.
         let mut partitions = BTreeSet::new();
-        let distinct =
+        let has_distinct_partitions =
             edges.iter().filter_map(|edge| edge.1).all(|slot| partitions.insert(model.slots[slot].partition));
-        distinct
+        has_distinct_partitions
             && edges.iter().map(|edge| i64::from(edge.0)).sum::<i64>() < 0
             && edges.iter().zip(cycle).all(|(&(cost, slot), &(_, to))| {
                 slot.is_none_or(|slot| {

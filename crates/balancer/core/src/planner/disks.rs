@@ -84,14 +84,16 @@ impl Model<'_> {
         let dirs = self.nodes.get(to).map_or(to..to + 1, |node| node.dirs.clone());
         let node = self.bins[to].node;
         // A broker with an offline log directory accepts a replica from another broker only as a last resort.
-        let takes =
+        let broker_accepts =
             !self.nodes[node].degraded || fill == FillLimit::LastResort || self.slots[slot].node == node;
-        dirs.filter(move |&dir| takes && self.bins[dir].open && self.disk(Some(dir)).is_some_and(has_room))
+        dirs.filter(move |&dir| {
+            broker_accepts && self.bins[dir].open && self.disk(Some(dir)).is_some_and(has_room)
+        })
     }
 
     /// Returns the bytes that a slot takes on its disk: the replica's own size if it is at its original
     /// location (its home), and otherwise the size of the leader's log, which it will copy.
-    pub(super) fn stored(&self, slot: usize) -> u64 {
+    pub(super) fn stored_bytes(&self, slot: usize) -> u64 {
         let Slot { node, dir, .. } = self.slots[slot];
         self.home(slot, node)
             .filter(|home| home.dir == dir)
@@ -109,20 +111,21 @@ impl Model<'_> {
         let usage = self.usage(cluster, positions);
         for node in 0..self.nodes.len() {
             let described = |bin: usize| self.bins[bin].dir.map(|(dir, _)| (bin, dir));
-            let mut rest: Vec<_> = self.nodes[node].dirs.clone().filter_map(described).collect();
-            while let Some(&(first, dir)) = rest.first() {
-                let alike = |other: &Dir| {
+            let mut ungrouped: Vec<_> = self.nodes[node].dirs.clone().filter_map(described).collect();
+            while let Some(&(first, dir)) = ungrouped.first() {
+                let looks_like_same_disk = |other: &Dir| {
                     other.total_bytes == dir.total_bytes
                         && other.free_bytes.abs_diff(dir.free_bytes) <= dir.total_bytes / 100
                 };
-                let mut group: Vec<_> = rest.iter().copied().filter(|(_, other)| alike(other)).collect();
+                let mut group: Vec<_> =
+                    ungrouped.iter().copied().filter(|(_, other)| looks_like_same_disk(other)).collect();
                 // If their logs add up to far more than the used bytes, the directories cannot be on one file
                 // system.
                 let used = i128::from(dir.total_bytes.saturating_sub(dir.free_bytes));
                 if group.iter().map(|&(bin, _)| usage[bin].stored).sum::<i128>() > used * 3 / 2 {
                     group = vec![(first, dir)];
                 }
-                rest.retain(|(bin, _)| group.iter().all(|(member, _)| member != bin));
+                ungrouped.retain(|(bin, _)| group.iter().all(|(member, _)| member != bin));
                 let percent = goals.disk_limit_percent;
                 let mut room = i128::from(
                     group.iter().map(|(_, dir)| dir.bytes_below_limit(percent)).min().unwrap_or(0),

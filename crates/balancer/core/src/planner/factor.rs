@@ -19,13 +19,13 @@ use crate::{Broker, Cluster, FactorChange, Goals, Move, Partition, Plan, Problem
 pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &FactorChange, withheld: &Withheld) -> Plan {
     let before = cluster.loads();
     let mut unchanged = Plan { after: before.clone(), before, ..Plan::default() };
-    let Some(at) = cluster.topics.iter().position(|topic| topic.name == factor.topic) else {
+    let Some(topic_index) = cluster.topics.iter().position(|topic| topic.name == factor.topic) else {
         return unchanged;
     };
-    let topic = &cluster.topics[at];
+    let topic = &cluster.topics[topic_index];
     // A moving partition is resized only if its reassignment is blocked, and it already has enough healthy
     // replicas for the lower factor.
-    let differs = |one: &&Partition| match one.is_moving() {
+    let needs_resize = |one: &&Partition| match one.is_moving() {
         true => {
             cluster.is_blocked(one)
                 && cluster.healthy_replicas(one) >= factor.replicas
@@ -34,7 +34,7 @@ pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &FactorChange, with
         false => one.replicas.len() != factor.replicas,
     };
     let changed =
-        topic.partitions.iter().filter(differs).filter(|one| !withheld.contains(&(topic.id, one.index)));
+        topic.partitions.iter().filter(needs_resize).filter(|one| !withheld.contains(&(topic.id, one.index)));
     let changed: BTreeMap<_, _> = changed.map(|one| (one.index, one)).collect();
     unchanged.problems.extend(obstacle(cluster, topic, factor, &changed));
     if !unchanged.problems.is_empty() {
@@ -42,13 +42,16 @@ pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &FactorChange, with
     }
     let mut resized = cluster.clone();
     let mut counts = unchanged.before.iter().map(|load| (load.broker, load.replicas)).collect();
-    for partition in resized.topics[at].partitions.iter_mut().filter(|one| changed.contains_key(&one.index)) {
+    for partition in
+        resized.topics[topic_index].partitions.iter_mut().filter(|one| changed.contains_key(&one.index))
+    {
         resize(cluster, partition, factor.replicas, &mut counts);
     }
     // Dead brokers are treated as leaving, because a reassignment that keeps one would never complete.
-    let brokers = resized.topics[at].partitions.iter().flat_map(Partition::brokers);
+    let brokers = resized.topics[topic_index].partitions.iter().flat_map(Partition::brokers);
     let goals = Goals { leaving: brokers.filter(|id| !cluster.is_running(*id)).collect(), ..goals.clone() };
-    let in_scope = |of: &Topic, one: &Partition| of.id == topic.id && changed.contains_key(&one.index);
+    let in_scope =
+        |other_topic: &Topic, one: &Partition| other_topic.id == topic.id && changed.contains_key(&one.index);
     let mut model = Model::new(&resized, &goals, Some(&in_scope), withheld);
     required::evict(&mut model);
     let Plan { moves, problems, failed_dirs, mut after, .. } = report::report(&model, &resized);
@@ -59,9 +62,11 @@ pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &FactorChange, with
         moves.into_iter().filter(|one| one.topic_id == topic.id).map(|one| (one.index, one)).collect();
     // The model's moves start from the resized copy, so `from` is reset to the real replicas. A partition
     // that only loses replicas may have no move in the model.
-    let moves = resized.topics[at].partitions.iter().filter_map(|new| {
-        let from = changed.get(&new.index)?.brokers().collect();
-        let one = placed.remove(&new.index).unwrap_or_else(|| Move::of(topic, new));
+    let moves = resized.topics[topic_index].partitions.iter().filter_map(|resized_partition| {
+        let from = changed.get(&resized_partition.index)?.brokers().collect();
+        let one = placed
+            .remove(&resized_partition.index)
+            .unwrap_or_else(|| Move::from_reassignment(topic, resized_partition));
         Some(Move { from, reason: Reason::Factor, ..one })
     });
     after.retain(|load| cluster.broker(load.broker).is_some());

@@ -22,7 +22,7 @@ use super::{
 use crate::Reason;
 
 /// Maximum number of partitions that are compared for one change of leader. Further ones are ignored.
-const COMPARED: usize = 32;
+const MAX_SUCCESSORS_COMPARED: usize = 32;
 
 /// Presents leaderships as the units that [`level`] shifts between brokers.
 struct Leaders<'m, 'a> {
@@ -38,14 +38,14 @@ struct Leaders<'m, 'a> {
 }
 
 /// Brings brokers within one leader of each other, where their replicas allow it.
-pub(super) fn even(model: &mut Model<'_>) {
+pub(super) fn even_leaders(model: &mut Model<'_>) {
     let open = model.open.clone();
     let counts = || open.iter().map(|&node| model.nodes[node].leaders);
     if counts().max() <= counts().min().map(|low| low + 1) {
         return;
     }
     let successors = vec![BTreeMap::new(); model.nodes.len()];
-    let scale = Scale::of(model, &open);
+    let scale = Scale::from_bins(model, &open);
     let mut leaders = Leaders { model, successors, budget: None, blocked: BTreeSet::new(), scale };
     (0..leaders.model.partitions.len()).for_each(|partition| leaders.add_successors(partition));
     // Elections alone are tried first, and then swaps that add more and more copies.
@@ -113,7 +113,7 @@ impl Leaders<'_, '_> {
             let back = backs
                 .iter()
                 .take_while(|back| out.cost + back.cost <= budget)
-                .find(|back| out.suits(back) && is_harmless(model, gap, out, back))?;
+                .find(|back| out.keeps_topics_balanced(back) && is_harmless(model, gap, out, back))?;
             Some((out.slot?, back.slot))
         });
         self.blocked.extend(swap.is_none().then_some((from, to)));
@@ -131,7 +131,7 @@ impl Units for Leaders<'_, '_> {
     }
 
     fn shift(&mut self, from: usize, to: usize) -> bool {
-        let successors = self.valid_successors(from, to, COMPARED).to_vec();
+        let successors = self.valid_successors(from, to, MAX_SUCCESSORS_COMPARED).to_vec();
         let model = &*self.model;
         // Prefers the topic of which `from` leads the most partitions compared with `to`, then a partition
         // that `to` leads in the real cluster, and then one that moves for a more urgent reason anyway.

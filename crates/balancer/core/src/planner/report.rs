@@ -59,12 +59,12 @@ fn failed_dirs(model: &Model<'_>) -> BTreeSet<NodeId> {
 fn nearly_full(model: &Model<'_>, loads: &[Load]) -> Vec<NodeId> {
     let most = loads.iter().map(|load| load.replicas).max().unwrap_or(0);
     let is_full = |dir| model.disk(Some(dir)).is_none_or(|disk| model.disks[disk].is_near_limit());
-    let lacks =
+    let is_short_of_replicas =
         |node: &&usize| loads[**node].replicas + 1 < most && model.nodes[**node].dirs.clone().all(is_full);
     model
         .open
         .iter()
-        .filter(|node| model.all_goals && !model.nodes[**node].degraded && lacks(node))
+        .filter(|node| model.all_goals && !model.nodes[**node].degraded && is_short_of_replicas(node))
         .map(|&node| model.nodes[node].id)
         .collect()
 }
@@ -72,10 +72,10 @@ fn nearly_full(model: &Model<'_>, loads: &[Load]) -> Vec<NodeId> {
 /// Returns the move of a partition, if it needs one.
 fn move_of(model: &Model<'_>, state: &PartitionState<'_>) -> Option<Move> {
     let (topic, partition) = state.source;
-    let lead = if state.fixed { return None } else { model.slots[state.leader_slot?].node };
+    let leader_node = if state.fixed { return None } else { model.slots[state.leader_slot?].node };
     let copies: Vec<_> = state.slots.clone().filter(|&slot| model.is_copy(slot)).collect();
-    let leader = model.nodes[lead].id;
-    if copies.is_empty() && state.original_leader == Some(lead) && partition.leader == leader {
+    let leader = model.nodes[leader_node].id;
+    if copies.is_empty() && state.original_leader == Some(leader_node) && partition.leader == leader {
         return None;
     }
     let from: Vec<_> = partition.brokers().collect();
@@ -109,11 +109,11 @@ fn move_of(model: &Model<'_>, state: &PartitionState<'_>) -> Option<Move> {
 fn loads(model: &Model<'_>) -> Vec<Load> {
     let load = |node: &Node| Load { broker: node.id, leaders: node.leaders, ..Load::default() };
     let mut loads: Vec<_> = model.nodes.iter().map(load).collect();
-    for (slot, one) in model.slots.iter().enumerate() {
+    for (slot, placement) in model.slots.iter().enumerate() {
         let (_, partition) = model.partition_of(slot).source;
-        let load = &mut loads[one.node];
+        let load = &mut loads[placement.node];
         let bytes =
-            if partition.adding.contains(&load.broker) { partition.bytes } else { model.stored(slot) };
+            if partition.adding.contains(&load.broker) { partition.bytes } else { model.stored_bytes(slot) };
         load.add(bytes, partition.traffic);
     }
     loads
@@ -129,11 +129,11 @@ fn problems(model: &Model<'_>) -> Vec<Problem> {
     {
         let slots = &model.slots[state.slots.clone()];
         // Each closed slot needs its own open broker that does not have the partition yet.
-        let others = model.open.iter().filter(|&&node| slots.iter().all(|slot| slot.node != node));
+        let available_brokers = model.open.iter().filter(|&&node| slots.iter().all(|slot| slot.node != node));
         let closed = state.slots.clone().filter(|&slot| model.is_closed(slot)).count();
         if state.leader_slot.is_none() {
             offline.push(state);
-        } else if others.take(closed).count() < closed {
+        } else if available_brokers.take(closed).count() < closed {
             too_few.push(state);
         } else if !state.fixed && !state.keeps_racks {
             no_room.push(state);

@@ -48,7 +48,7 @@ pub(super) fn evict(model: &mut Model<'_>) {
             && !model.is_closed(slot)
             && !model.relocate(slot, model.slots[slot].node, FillLimit::ToLimit, Reason::Leaving)
             && !model.has_closed_slot(slot)
-            && let Some(to) = best_broker(model, slot, FillLimit::ToLimit, most_in_rack(model, slot))
+            && let Some(to) = best_broker(model, slot, FillLimit::ToLimit, max_others_in_rack(model, slot))
         {
             model.relocate(slot, to, FillLimit::ToLimit, Reason::Leaving);
         }
@@ -57,7 +57,7 @@ pub(super) fn evict(model: &mut Model<'_>) {
 
 /// Returns the maximum number of the partition's other replicas that may be in the rack to which a slot
 /// moves. There is a limit only if the partition must keep its rack diversity.
-fn most_in_rack(model: &Model<'_>, slot: usize) -> usize {
+fn max_others_in_rack(model: &Model<'_>, slot: usize) -> usize {
     if model.partition_of(slot).keeps_racks {
         model.others_in_rack(slot, model.rack(slot))
     } else {
@@ -70,8 +70,8 @@ fn most_in_rack(model: &Model<'_>, slot: usize) -> usize {
 /// completes.
 fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
     let mut slots: Vec<_> = model.closed_slots(model.slots[slot].partition).collect();
-    let takers = model.open.iter().filter(|&&to| model.accepts(slot, to, FillLimit::LastResort));
-    let racks: Vec<_> = takers.take(slots.len()).map(|&to| model.nodes[to].rack).collect();
+    let accepting_brokers = model.open.iter().filter(|&&to| model.accepts(slot, to, FillLimit::LastResort));
+    let racks: Vec<_> = accepting_brokers.take(slots.len()).map(|&to| model.nodes[to].rack).collect();
     if racks.len() < slots.len() || model.partition_of(slot).keeps_racks {
         // Not all of these replicas may be able to move. Moving only some is allowed if all are lost, because
         // each new replica restores redundancy, but only in a restricted plan such as the one for lost
@@ -84,7 +84,7 @@ fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
     }
     for slot in slots {
         let reason = if model.slots[slot].home.lost { Reason::Lost } else { Reason::Leaving };
-        if let Some(to) = best_broker(model, slot, FillLimit::LastResort, most_in_rack(model, slot)) {
+        if let Some(to) = best_broker(model, slot, FillLimit::LastResort, max_others_in_rack(model, slot)) {
             model.relocate(slot, to, FillLimit::LastResort, reason);
         }
     }
@@ -97,7 +97,7 @@ pub(super) fn spread_over_racks(model: &mut Model<'_>) {
         loop {
             // Finds a destination for each slot that shares its rack. The slot in the most crowded rack moves
             // first, with ties going to a slot that is copied anyway, and then to the fullest broker.
-            let steps = model.partitions[partition].slots.clone().filter_map(|slot| {
+            let possible_moves = model.partitions[partition].slots.clone().filter_map(|slot| {
                 let Slot { node, movable, .. } = model.slots[slot];
                 let others = model.others_in_rack(slot, model.rack(slot));
                 let max_in_rack =
@@ -106,7 +106,7 @@ pub(super) fn spread_over_racks(model: &mut Model<'_>) {
                 let to = best_broker(model, slot, FillLimit::ToLimit, max_in_rack)?;
                 Some((Reverse((others, model.is_copy(slot), model.bins[node].count)), slot, to))
             });
-            let Some((_, slot, to)) = steps.min() else { break };
+            let Some((_, slot, to)) = possible_moves.min() else { break };
             model.relocate(slot, to, FillLimit::ToLimit, Reason::Racks);
         }
     }
@@ -121,7 +121,7 @@ pub(super) fn relieve_disks(model: &mut Model<'_>) {
         };
         let movable = model.nodes[model.bins[dir].node].movable.iter().map(|&(_, slot)| slot);
         let on_disk = movable.filter(|&slot| model.disk(model.slots[slot].dir) == Some(disk));
-        let sized = on_disk.map(|slot| (i128::from(model.stored(slot)), slot));
+        let sized = on_disk.map(|slot| (i128::from(model.stored_bytes(slot)), slot));
         let mut slots: BTreeSet<_> = sized.filter(|&(bytes, _)| bytes > 0).collect();
         while let excess @ 1.. = model.disks[disk].excess() + model.disks[disk].margin {
             // The largest replica that frees no more than needed, or else the smallest.
@@ -140,9 +140,9 @@ pub(super) fn relieve_disks(model: &mut Model<'_>) {
 fn move_off_disk(model: &mut Model<'_>, slot: usize, fill: FillLimit) -> bool {
     let Slot { node, dir, .. } = model.slots[slot];
     let dirs = model.dirs_with_room(slot, node, fill).filter(|&to| model.disk(Some(to)) != model.disk(dir));
-    let nearby = dirs.min_by_key(|&to| model.bins[to].count);
+    let dir_on_same_broker = dirs.min_by_key(|&to| model.bins[to].count);
     let max_in_rack = (!model.has_closed_slot(slot)).then(|| model.others_in_rack(slot, model.rack(slot)));
-    let to = nearby.or_else(|| best_broker(model, slot, fill, max_in_rack?));
+    let to = dir_on_same_broker.or_else(|| best_broker(model, slot, fill, max_in_rack?));
     to.is_some_and(|to| model.relocate(slot, to, fill, Reason::Disk))
 }
 
@@ -155,11 +155,11 @@ fn best_broker(model: &Model<'_>, slot: usize, fill: FillLimit, max_in_rack: usi
         (others <= max_in_rack && model.accepts(slot, to, fill)).then(|| {
             let is_tight = model.dirs_with_room(slot, to, FillLimit::ToMargin).next().is_none();
             let bin = &model.bins[to];
-            let [of_topic, _] = model.topic_counts(topic, to);
+            let [topic_replicas, _] = model.topic_counts(topic, to);
             // Safety ranks first. Ties are broken by the spread of the topic, the replica count and the
             // bytes.
             let safety = (others, model.nodes[to].degraded, is_tight);
-            (safety, of_topic > mean + 2, bin.count, of_topic, bin.weight[0] as u64, to)
+            (safety, topic_replicas > mean + 2, bin.count, topic_replicas, bin.weight[0] as u64, to)
         })
     });
     choices.min().map(|(.., to)| to)

@@ -113,7 +113,7 @@ impl<'a> Model<'a> {
     }
 
     /// True if a movable slot may move to a bin to balance the load.
-    pub(super) fn allows(&self, slot: usize, to: usize) -> bool {
+    pub(super) fn allows_move(&self, slot: usize, to: usize) -> bool {
         self.keeps_racks(slot, self.nodes[self.bins[to].node].rack)
             && self.accepts(slot, to, FillLimit::ToMargin)
             && self.may_rebalance(self.slots[slot].partition)
@@ -135,7 +135,7 @@ impl<'a> Model<'a> {
         let all = (!self.is_barred(from, to)).then(|| movable.range(start..).chain(movable.range(..start)));
         let slots = all.into_iter().flatten().map(|&(_, slot)| slot);
         slots.filter(move |&slot| {
-            (from == node || self.slots[slot].dir == Some(from)) && self.allows(slot, to)
+            (from == node || self.slots[slot].dir == Some(from)) && self.allows_move(slot, to)
         })
     }
 
@@ -150,7 +150,7 @@ impl<'a> Model<'a> {
     }
 
     /// Returns how many more replicas of its topic a slot's broker has than another broker.
-    pub(super) fn surplus(&self, slot: usize, to: usize) -> i64 {
+    pub(super) fn topic_surplus(&self, slot: usize, to: usize) -> i64 {
         let topic = self.partition_of(slot).topic;
         self.topic_counts(topic, self.slots[slot].node)[0] - self.topic_counts(topic, self.bins[to].node)[0]
     }
@@ -168,14 +168,14 @@ impl<'a> Model<'a> {
         let node = self.bins[to].node;
         // `None` if the partition had no replica on this broker, and `Some(None)` if it had one in an unknown
         // log directory.
-        let former = self.home(slot, node).map(|home| home.dir);
-        let best = |fill| {
+        let original_dir = self.home(slot, node).map(|home| home.dir);
+        let best_dir = |fill| {
             let key = |&dir: &usize| {
-                (Some(dir) != former.flatten(), self.bins[dir].count, self.bins[dir].weight[0] as u64)
+                (Some(dir) != original_dir.flatten(), self.bins[dir].count, self.bins[dir].weight[0] as u64)
             };
             self.dirs_with_room(slot, to, fill).min_by_key(key)
         };
-        let Some(dir) = best(FillLimit::ToMargin).or_else(|| best(fill)) else { return false };
+        let Some(dir) = best_dir(FillLimit::ToMargin).or_else(|| best_dir(fill)) else { return false };
         let mut slots = self.partitions[partition].slots.clone();
         let was_moved = slots.clone().any(|one| self.is_copy(one));
         self.partitions[partition].reason =
@@ -184,7 +184,7 @@ impl<'a> Model<'a> {
         self.account_for(slot, -1);
         // If the slot returns to a broker on which the replica's log directory is unknown, no directory is
         // recorded, so that the slot matches its home again and does not count as a copy.
-        let dir = (former != Some(None)).then_some(dir);
+        let dir = (original_dir != Some(None)).then_some(dir);
         self.slots[slot].node = node;
         self.slots[slot].dir = dir;
         self.account_for(slot, 1);
@@ -206,7 +206,7 @@ impl<'a> Model<'a> {
     }
 
     /// Moves a slot to a bin, and optionally the slot `back` from there into its place. The caller must
-    /// ensure that [`Self::allows`] holds for both.
+    /// ensure that [`Self::allows_move`] holds for both.
     pub(super) fn swap(&mut self, slot: usize, to: usize, back: Option<usize>, reason: Reason) {
         let Slot { node, dir, .. } = self.slots[slot];
         let from = if to >= self.nodes.len() { dir.unwrap_or(node) } else { node };
@@ -229,10 +229,10 @@ impl<'a> Model<'a> {
     pub(super) fn count_all(&mut self) {
         let mut movable = vec![Vec::new(); self.nodes.len()];
         for slot in 0..self.slots.len() {
-            self.count(slot, 1);
+            self.count_slot(slot, 1);
             self.count_barred(slot, 1);
-            let one = self.slots[slot];
-            movable[one.node].extend(one.movable.then_some((scatter(one.partition), slot)));
+            let placement = self.slots[slot];
+            movable[placement.node].extend(placement.movable.then_some((scatter(placement.partition), slot)));
         }
         self.nodes
             .iter_mut()
@@ -243,10 +243,10 @@ impl<'a> Model<'a> {
     /// Adds a movable slot to the counts of its current location (`sign` is 1), or removes it from them (-1).
     fn account_for(&mut self, slot: usize, sign: isize) {
         let Slot { partition, node, dir, .. } = self.slots[slot];
-        self.count(slot, sign);
+        self.count_slot(slot, sign);
         self.partitions[partition].slots.clone().for_each(|one| self.count_barred(one, sign));
         if let Some(disk) = self.disk(dir) {
-            self.disks[disk].room -= sign as i128 * i128::from(self.stored(slot));
+            self.disks[disk].room -= sign as i128 * i128::from(self.stored_bytes(slot));
         }
         let movable = &mut self.nodes[node].movable;
         let key = (scatter(partition), slot);
@@ -258,7 +258,7 @@ impl<'a> Model<'a> {
     }
 
     /// Adds a slot to the counts of its bins and its topic (`sign` is 1), or removes it from them (-1).
-    fn count(&mut self, slot: usize, sign: isize) {
+    fn count_slot(&mut self, slot: usize, sign: isize) {
         let Slot { partition, node, dir, .. } = self.slots[slot];
         let PartitionState { topic, weight, ref slots, .. } = self.partitions[partition];
         for bin in [node].into_iter().chain(dir) {

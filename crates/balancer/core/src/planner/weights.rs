@@ -31,7 +31,7 @@ const DRIFT: f64 = 0.04;
 /// first.
 const PARTNERS: usize = 8;
 /// Maximum number of light replicas that a heavy one is compared with. The lightest are tried first.
-const COMPARED: usize = 32;
+const MAX_LIGHT_COMPARED: usize = 32;
 
 /// The mean bytes and the mean traffic of some bins. Dividing by them makes bytes and traffic comparable.
 pub(super) struct Scale([f64; 2]);
@@ -54,7 +54,7 @@ impl SwapCandidate {
         Self { slot: None, cost: 0, weight: [0.0; 2], topic: None, keeps_topic: true };
 
     /// True if swapping the two candidates does not unbalance any topic.
-    pub(super) fn suits(&self, other: &Self) -> bool {
+    pub(super) fn keeps_topics_balanced(&self, other: &Self) -> bool {
         self.topic == other.topic || (self.keeps_topic && other.keeps_topic)
     }
 }
@@ -62,7 +62,7 @@ impl SwapCandidate {
 impl Scale {
     /// Computes the means of these bins. Small means are raised, so that a difference below [`FLOOR`] starts
     /// no move.
-    pub(super) fn of(model: &Model<'_>, bins: &[usize]) -> Self {
+    pub(super) fn from_bins(model: &Model<'_>, bins: &[usize]) -> Self {
         Self([0, 1].map(|kind| {
             let sum: f64 = bins.iter().map(|&bin| model.bins[bin].weight[kind]).sum();
             (sum / bins.len().max(1) as f64).max(FLOOR[kind] / TOLERANCE)
@@ -123,38 +123,41 @@ fn drift(model: &Model<'_>, gap: [f64; 2]) -> f64 {
 
 /// Balances bytes and traffic across brokers.
 pub(super) fn even_brokers(model: &mut Model<'_>) {
-    even(model, &model.open.clone());
+    even_bins(model, &model.open.clone());
 }
 
 /// Balances bytes and traffic across the log directories of each broker.
 pub(super) fn even_dirs(model: &mut Model<'_>) {
     for node in model.open.clone() {
-        even(model, &model.open_dirs(node));
+        even_bins(model, &model.open_dirs(node));
     }
 }
 
 /// Lets bins trade, the most different first, until no pair finds a step.
-fn even(model: &mut Model<'_>, bins: &[usize]) {
-    let scale = Scale::of(model, bins);
-    let mut busy = bins.to_vec();
+fn even_bins(model: &mut Model<'_>, bins: &[usize]) {
+    let scale = Scale::from_bins(model, bins);
+    let mut unsettled = bins.to_vec();
     // The loop is bounded, because rounding errors with absurd sizes could otherwise make it endless.
     for _ in 0..model.slots.len() {
         let load =
             |bin: usize| (0..2).map(|kind| model.bins[bin].weight[kind] / scale.0[kind]).fold(0.0, f64::max);
-        let Some(from) = busy.iter().copied().max_by(|&a, &b| load(a).total_cmp(&load(b))) else { return };
+        let Some(from) = unsettled.iter().copied().max_by(|&a, &b| load(a).total_cmp(&load(b))) else {
+            return;
+        };
         let reachable = bins.iter().filter(|&&to| !model.is_barred(from, to));
-        let mut partners: Vec<_> =
-            reachable.filter_map(|&to| Some((excess(model, scale.gap(model, from, to))?.0, to))).collect();
+        let mut partners: Vec<_> = reachable
+            .filter_map(|&to| Some((gap_above_tolerance(model, scale.gap(model, from, to))?.0, to)))
+            .collect();
         partners.sort_by(|a, b| b.0.total_cmp(&a.0));
         if !partners.iter().take(PARTNERS).any(|&(_, to)| trade(model, &scale, from, to)) {
-            busy.retain(|&bin| bin != from);
+            unsettled.retain(|&bin| bin != from);
         }
     }
 }
 
 /// Returns the larger component of a gap, bytes or traffic, with the matching reason, if it exceeds the
 /// tolerance.
-fn excess(model: &Model<'_>, [bytes, traffic]: [f64; 2]) -> Option<(f64, Reason)> {
+fn gap_above_tolerance(model: &Model<'_>, [bytes, traffic]: [f64; 2]) -> Option<(f64, Reason)> {
     let larger = if bytes >= traffic { (bytes, Reason::Bytes) } else { (traffic, Reason::Traffic) };
     (larger.0 > if model.uses_low_thresholds { TOLERANCE / 2.0 } else { TOLERANCE }).then_some(larger)
 }
@@ -166,28 +169,34 @@ fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
     let steps = model.steps;
     for out in heavy {
         let gap = scale.gap(model, from, to);
-        let Some((_, reason)) = excess(model, gap) else { break };
+        let Some((_, reason)) = gap_above_tolerance(model, gap) else { break };
         let min_gain = MIN_GAIN + drift(model, gap);
         // A bin with more replicas may also give one away without getting one back. `at` is an index into
         // `light`, or `None` for that case.
         let nothing =
             (model.bins[from].count > model.bins[to].count).then_some((None, &SwapCandidate::NOTHING));
-        let backs = light.iter().enumerate().take(COMPARED).map(|(at, back)| (Some(at), back)).chain(nothing);
-        let worthy = backs.filter(|(_, back)| out.suits(back)).filter_map(|(at, back)| {
-            let (gain, moved) = Scale::gain(gap, &out, back);
-            (gain > min_gain * moved).then_some((gain, at))
-        });
-        let Some((_, at)) = worthy.max_by(|a, b| a.0.total_cmp(&b.0)) else { continue };
+        let backs = light
+            .iter()
+            .enumerate()
+            .take(MAX_LIGHT_COMPARED)
+            .map(|(at, back)| (Some(at), back))
+            .chain(nothing);
+        let worthwhile_swaps =
+            backs.filter(|(_, back)| out.keeps_topics_balanced(back)).filter_map(|(at, back)| {
+                let (gain, moved) = Scale::gain(gap, &out, back);
+                (gain > min_gain * moved).then_some((gain, at))
+            });
+        let Some((_, at)) = worthwhile_swaps.max_by(|a, b| a.0.total_cmp(&b.0)) else { continue };
         // The candidates are checked again, because earlier swaps have changed the free space and the topics'
         // counts.
-        let renew = |candidate: SwapCandidate, to| match candidate.slot {
-            Some(slot) => model.allows(slot, to).then(|| scale.candidate(model, slot, to)),
+        let revalidate = |candidate: SwapCandidate, to| match candidate.slot {
+            Some(slot) => model.allows_move(slot, to).then(|| scale.candidate(model, slot, to)),
             None => Some(candidate),
         };
-        let Some(out) = renew(out, to) else { continue };
-        if let Some(back) = renew(at.map_or(SwapCandidate::NOTHING, |at| light.remove(at)), from)
+        let Some(out) = revalidate(out, to) else { continue };
+        if let Some(back) = revalidate(at.map_or(SwapCandidate::NOTHING, |at| light.remove(at)), from)
             && let Some(slot) = out.slot
-            && out.suits(&back)
+            && out.keeps_topics_balanced(&back)
         {
             model.swap(slot, to, back.slot, reason);
         }

@@ -27,11 +27,11 @@ pub(crate) fn racks_of(cluster: &Cluster, ids: &[i32]) -> usize {
 #[test]
 fn judges_by_the_fullest_rack_when_one_is_lost() {
     let [a, b, c] = ["a", "b", "c"].map(Some);
-    assert_eq!(RackLoss::of(&[a, b, c], 2), RackLoss::Survives);
-    assert_eq!(RackLoss::of(&[b, a, a], 1), RackLoss::Survives);
-    assert_eq!(RackLoss::of(&[b, a, a], 2), RackLoss::BelowMinimum);
-    assert_eq!(RackLoss::of(&[a, a], 1), RackLoss::Offline);
-    assert_eq!(RackLoss::of(&[None, None], 1), RackLoss::Offline);
+    assert_eq!(RackLoss::from_racks(&[a, b, c], 2), RackLoss::Survives);
+    assert_eq!(RackLoss::from_racks(&[b, a, a], 1), RackLoss::Survives);
+    assert_eq!(RackLoss::from_racks(&[b, a, a], 2), RackLoss::BelowMinimum);
+    assert_eq!(RackLoss::from_racks(&[a, a], 1), RackLoss::Offline);
+    assert_eq!(RackLoss::from_racks(&[None, None], 1), RackLoss::Offline);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn replaces_lost_replicas_when_a_dir_and_a_broker_fail() {
         controller.names().iter().for_each(|name| controller.fall_behind(name, 1));
         let cluster = controller.snapshot();
         let goals = Goals { leaving: [1].into(), failed_dirs: [0].into(), ..Goals::default() };
-        assert_eq!(cluster.pause(&goals), None);
+        assert_eq!(cluster.pause_reason(&goals), None);
         let urgent = Mover::default().replace_lost(&cluster, &goals).unwrap_or_default();
         for planned in [plan(&cluster, &goals), urgent] {
             let lost = planned.moves.iter().filter(|one| one.reason == Reason::Lost);

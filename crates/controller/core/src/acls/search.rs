@@ -13,7 +13,7 @@ use ottla_metadata::AclFilter;
 use ottla_types::{ApiError, ErrorCode};
 use uuid::Uuid;
 
-use super::{MAX_RECORDS, filter_problem, matching, too_many};
+use super::{MAX_RECORDS, filter_problem, to_matching_acl, too_many};
 
 /// Base budget of a search, to which [`STEPS_PER_ACL`] adds. A request that exceeds the budget is refused.
 ///
@@ -64,7 +64,7 @@ pub(super) fn find(
             } else {
                 matched.ids.push(*id);
             }
-            matched.by_filter[at].push(matching(acl));
+            matched.by_filter[at].push(to_matching_acl(acl));
         }
     }
     Ok(matched)
@@ -134,7 +134,8 @@ mod tests {
         let matched = find(&acls, &filters).expect("few steps");
         assert!(matched.ids.iter().eq(acls.keys()));
         for (filter, listed) in filters.iter().zip(matched.by_filter) {
-            let expected: Vec<_> = acls.values().filter(|acl| filter.accepts(acl)).map(matching).collect();
+            let expected: Vec<_> =
+                acls.values().filter(|acl| filter.accepts(acl)).map(to_matching_acl).collect();
             assert_eq!(listed, expected, "{filter:?}");
         }
     }

@@ -49,12 +49,12 @@ pub(crate) struct AuditCause {
 
 impl AuditCause {
     /// Returns the cause of a command. `image` is the metadata before the decision.
-    pub(crate) fn of(image: &Image, command: &Command) -> Self {
+    pub(crate) fn from_command(image: &Image, command: &Command) -> Self {
         let reason = match command {
             Command::WithSender(sender, command) => {
-                return Self { sender: Some(Arc::clone(sender)), ..Self::of(image, command) };
+                return Self { sender: Some(Arc::clone(sender)), ..Self::from_command(image, command) };
             }
-            Command::Metered(_, command) => return Self::of(image, command),
+            Command::Metered(_, command) => return Self::from_command(image, command),
             Command::Activate if image.features.is_empty() => Reason::Rule("the cluster is new"),
             Command::Activate | Command::RemoveExpiredTokens => Reason::Rule("tokens have expired"),
             Command::ElectPreferredLeaders => Reason::Rule("auto.leader.rebalance.enable is on"),

@@ -31,7 +31,7 @@ pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut Cha
         MetadataRecord::UnregisterBroker(it) => changes.add(Event::Unregistered, it.broker_id),
         MetadataRecord::FenceBroker(it) => changes.add(Event::Fenced, it.id),
         MetadataRecord::UnfenceBroker(it) => changes.add(Event::Unfenced, it.id),
-        MetadataRecord::BrokerRegistrationChange(it) => registration(image, it, changes),
+        MetadataRecord::BrokerRegistrationChange(it) => describe_registration(image, it, changes),
         MetadataRecord::RegisterController(it) if it.incarnation_id.is_nil() => {
             changes.add(Event::ControllerStopping, it.controller_id);
         }
@@ -51,29 +51,29 @@ pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut Cha
                 changes.add(Event::TopicDeleted, format_args!("{name} (partitions {count})"));
             }
         }
-        MetadataRecord::Config(it) => config(it, changes),
-        MetadataRecord::AccessControlEntry(it) => acl(Event::AclCreated, it, changes),
+        MetadataRecord::Config(it) => describe_config(it, changes),
+        MetadataRecord::AccessControlEntry(it) => describe_acl(Event::AclCreated, it, changes),
         MetadataRecord::RemoveAccessControlEntry(it) => {
             if let Some(gone) = image.security.acls.get(&it.id) {
-                acl(Event::AclDeleted, gone, changes);
+                describe_acl(Event::AclDeleted, gone, changes);
             }
         }
         MetadataRecord::UserScramCredential(it) => {
-            credential(Event::CredentialSet, &it.name, it.mechanism, changes);
+            describe_credential(Event::CredentialSet, &it.name, it.mechanism, changes);
         }
         MetadataRecord::RemoveUserScramCredential(it) => {
-            credential(Event::CredentialDeleted, &it.name, it.mechanism, changes);
+            describe_credential(Event::CredentialDeleted, &it.name, it.mechanism, changes);
         }
         MetadataRecord::DelegationToken(it) => {
             let exists = image.security.tokens.contains_key(it.token_id.as_str());
-            token(if exists { Event::TokenChanged } else { Event::TokenCreated }, it, changes);
+            describe_token(if exists { Event::TokenChanged } else { Event::TokenCreated }, it, changes);
         }
         MetadataRecord::RemoveDelegationToken(it) => {
             if let Some(gone) = image.security.tokens.get(it.token_id.as_str()) {
-                token(Event::TokenDeleted, gone, changes);
+                describe_token(Event::TokenDeleted, gone, changes);
             }
         }
-        MetadataRecord::ClientQuota(it) => quota(it, changes),
+        MetadataRecord::ClientQuota(it) => describe_quota(it, changes),
         // The module `partitions` describes these.
         MetadataRecord::Topic(_) | MetadataRecord::Partition(_) | MetadataRecord::PartitionChange(_) => {}
         // These are bookkeeping.
@@ -88,7 +88,11 @@ pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut Cha
 }
 
 /// Describes a change of a broker's registration: fencing, shutdown, and failed or cordoned log directories.
-fn registration(image: &Image, change: &BrokerRegistrationChangeRecord, changes: &mut ChangesByEvent) {
+fn describe_registration(
+    image: &Image,
+    change: &BrokerRegistrationChangeRecord,
+    changes: &mut ChangesByEvent,
+) {
     let id = change.broker_id;
     match change.fenced {
         1 => changes.add(Event::Fenced, id),
@@ -128,7 +132,7 @@ fn without_padding(value: &str) -> String {
 }
 
 /// Describes a config change, and hides values that may be secret.
-fn config(record: &ConfigRecord, changes: &mut ChangesByEvent) {
+fn describe_config(record: &ConfigRecord, changes: &mut ChangesByEvent) {
     let name = record.name.as_str();
     let resource = record.resource_name.as_str();
     let (kind, key) = match ResourceType(record.resource_type) {
@@ -157,7 +161,7 @@ fn config(record: &ConfigRecord, changes: &mut ChangesByEvent) {
     changes.add(event, format_args!("{name}{sign}{value} of {kind}{resource}"));
 }
 
-fn acl(event: Event, acl: &AccessControlEntryRecord, changes: &mut ChangesByEvent) {
+fn describe_acl(event: Event, acl: &AccessControlEntryRecord, changes: &mut ChangesByEvent) {
     let permission = if acl.permission_type == ALLOW { "allow" } else { "deny" };
     let operation = Operation::ALL.into_iter().find(|operation| *operation as i8 == acl.operation);
     let operation = operation.map_or("ALL", Operation::name);
@@ -171,20 +175,20 @@ fn acl(event: Event, acl: &AccessControlEntryRecord, changes: &mut ChangesByEven
     changes.add(event, text);
 }
 
-fn credential(event: Event, user: &str, mechanism: i8, changes: &mut ChangesByEvent) {
+fn describe_credential(event: Event, user: &str, mechanism: i8, changes: &mut ChangesByEvent) {
     let bits = if mechanism == Hash::Sha256.id() { 256 } else { 512 };
     changes.add(event, format_args!("SCRAM-SHA-{bits} of user {}", QuotedIfNeeded(user)));
 }
 
 /// Describes a token by its id, which is public. The token's secret is its HMAC, which no record contains.
-fn token(event: Event, token: &DelegationTokenRecord, changes: &mut ChangesByEvent) {
+fn describe_token(event: Event, token: &DelegationTokenRecord, changes: &mut ChangesByEvent) {
     let id = QuotedIfNeeded(&token.token_id);
     let owner = QuotedIfNeeded(&token.owner);
     let expiry = token.expiration_timestamp;
     changes.add(event, format_args!("{id} (owner {owner}, expiry timestamp {expiry})"));
 }
 
-fn quota(record: &ClientQuotaRecord, changes: &mut ChangesByEvent) {
+fn describe_quota(record: &ClientQuotaRecord, changes: &mut ChangesByEvent) {
     let parts = record.entity.iter().map(|part| match part.entity_name.as_deref() {
         Some("<default>") => format!("{} \"<default>\"", QuotedIfNeeded(&part.entity_type)),
         name => {
@@ -213,7 +217,7 @@ mod tests {
         ] {
             let record = ConfigRecord::default().with_resource_type(ResourceType::BROKER.0);
             let mut changes = ChangesByEvent::default();
-            config(&record.with_name(key.into()).with_value(Some(url.into())), &mut changes);
+            describe_config(&record.with_name(key.into()).with_value(Some(url.into())), &mut changes);
             assert_eq!(changes.0[&Event::Config][0].to_string(), format!("{key}={shown} of all brokers"));
         }
     }

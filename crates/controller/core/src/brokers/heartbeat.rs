@@ -44,8 +44,8 @@ impl DecisionBuilder<'_, '_> {
         // Reports that followers cannot reach this broker are acted on only if its heartbeats are steady. A
         // longer gap suggests that the broker was paused, in which case those reports are out of date.
         let recently = self.ctx.now.plus(-self.state.settings.broker_session_timeout_ms * 2 / 3);
-        let is_steady = self.soft.has_heartbeat_after(id, broker.epoch, recently);
-        self.soft.record_heartbeat(
+        let is_steady = self.soft_state.has_heartbeat_after(id, broker.epoch, recently);
+        self.soft_state.record_heartbeat(
             id,
             broker.epoch,
             request.current_metadata_offset,
@@ -54,7 +54,7 @@ impl DecisionBuilder<'_, '_> {
         );
         // Unclean elections skip an unfenced broker that may be dead, so they are retried below now that it
         // has proved to be alive. This must be read first, because `store_log_reports` clears the suspicion.
-        let seemed_dead = broker.is_active() && self.soft.recovery.may_be_dead(id);
+        let seemed_dead = broker.is_active() && self.soft_state.recovery.may_be_dead(id);
         self.store_log_reports(&broker, request);
         // The broker epoch is the offset of the broker's registration record.
         response.is_caught_up = request.current_metadata_offset >= broker.epoch;
@@ -71,7 +71,7 @@ impl DecisionBuilder<'_, '_> {
             BrokerTransition::ShutDown => {
                 self.record_shutdown(&broker);
                 self.fence(&broker);
-                self.soft.forget(id);
+                self.soft_state.forget(id);
             }
         }
         response.should_shut_down = next == BrokerTransition::ShutDown;
@@ -82,7 +82,7 @@ impl DecisionBuilder<'_, '_> {
         };
         self.on_dirs_failed(&broker, &request.offline_log_dirs, response.is_fenced);
         if let Some(cordoned) = &request.cordoned_log_dirs
-            && self.state.level() >= levels::CORDONED_DIRS
+            && self.state.metadata_version() >= levels::CORDONED_DIRS
             && dirs_differ(broker.cordoned_log_dirs.as_deref(), cordoned)
         {
             self.change_registration(&broker, |change| change.cordoned_log_dirs = Some(cordoned.clone()));
@@ -110,17 +110,17 @@ impl DecisionBuilder<'_, '_> {
                 _ => BrokerTransition::Same,
             };
         }
-        let leads =
+        let leads_any_partition =
             || self.image().topics.iter().any(|topic| topic.partitions.iter().any(|p| p.leader == id));
         if broker.in_controlled_shutdown {
-            let Some(shutdown_offset) = self.soft.shutdown_offset(id) else {
+            let Some(shutdown_offset) = self.soft_state.shutdown_offset(id) else {
                 // Another controller moved the leaders. The offset of these moves is unknown here, so
                 // `shut_down` sets a new one.
                 return BrokerTransition::ShuttingDown;
             };
             let others = self.image().brokers.values().filter(|other| other.is_active());
-            let lowest = others.map(|other| self.soft.metadata_offset(other.id)).min();
-            return if leads() {
+            let lowest = others.map(|other| self.soft_state.metadata_offset(other.id)).min();
+            return if leads_any_partition() {
                 BrokerTransition::ShuttingDown
             } else if lowest.is_none_or(|lowest| lowest >= shutdown_offset) {
                 BrokerTransition::ShutDown
@@ -131,7 +131,7 @@ impl DecisionBuilder<'_, '_> {
         match (request.want_fence, request.want_shut_down) {
             (true, true) => BrokerTransition::ShutDown,
             (true, false) => BrokerTransition::Fenced,
-            (false, true) if leads() => BrokerTransition::ShuttingDown,
+            (false, true) if leads_any_partition() => BrokerTransition::ShuttingDown,
             (false, true) => BrokerTransition::ShutDown,
             (false, false) => BrokerTransition::Same,
         }
@@ -164,9 +164,9 @@ impl DecisionBuilder<'_, '_> {
         self.record_shutdown(broker);
         let before = self.records.len();
         self.remove_from_partitions(id, usize::MAX);
-        if self.records.len() > before || self.soft.shutdown_offset(id).is_none() {
+        if self.records.len() > before || self.soft_state.shutdown_offset(id).is_none() {
             let at = self.next_record_offset() - 1;
-            self.soft.set_shutdown_offset(id, Some(at));
+            self.soft_state.set_shutdown_offset(id, Some(at));
         }
     }
 
@@ -174,7 +174,7 @@ impl DecisionBuilder<'_, '_> {
     /// here the other brokers need it to tell a clean shutdown from a crash, because Metadata responses keep
     /// listing a crashed broker.
     fn record_shutdown(&mut self, broker: &BrokerRegistration) {
-        if broker.is_active() && self.state.level() >= levels::CONTROLLED_SHUTDOWN {
+        if broker.is_active() && self.state.metadata_version() >= levels::CONTROLLED_SHUTDOWN {
             self.change_registration(broker, |change| change.in_controlled_shutdown = 1);
         }
     }

@@ -29,12 +29,12 @@ use crate::{DecisionBuilder, directories::is_reserved, partitions::AffectedParti
 /// it, so the caller logs it.
 pub fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Result<(), ApiError> {
     // Raft manages `kraft.version`, so the image has no level to compare with.
-    let counts = |name: &str| name != feature::KRAFT_VERSION;
+    let is_checked = |name: &str| name != feature::KRAFT_VERSION;
     let refuse = |level: i16, name: &str, wants: String| {
         let why = format!("it does not support finalized version {level} of {name}: {wants}");
         Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why))
     };
-    for feature in request.features.iter().filter(|feature| counts(&feature.name)) {
+    for feature in request.features.iter().filter(|feature| is_checked(&feature.name)) {
         let level = image.feature_level(&feature.name);
         let min = feature.min_supported_version;
         let max = feature.max_supported_version;
@@ -42,14 +42,14 @@ pub fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Res
             return refuse(level, &feature.name, format!("it supports {min} to {max}"));
         }
     }
-    let named = |name: &str| request.features.iter().any(|feature| *feature.name == *name);
-    if !named(feature::METADATA_VERSION) {
+    let lists_feature = |name: &str| request.features.iter().any(|feature| *feature.name == *name);
+    if !lists_feature(feature::METADATA_VERSION) {
         let why = "it does not say which versions of metadata.version it supports";
         return Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, why));
     }
     // Only Ottla's brokers list this feature. A Kafka broker would not know that the topics which are
     // mirrored from another cluster are read-only.
-    if !named(BrokerRegistration::MIRRORS)
+    if !lists_feature(BrokerRegistration::MIRRORS)
         && let Some(topic) = ottla_mirror_state::stored::any_read_only_topic(image)
     {
         let why = format!(
@@ -58,7 +58,7 @@ pub fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Res
         );
         return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why));
     }
-    match image.features.iter().find(|(name, _)| counts(name) && !named(name)) {
+    match image.features.iter().find(|(name, _)| is_checked(name) && !lists_feature(name)) {
         Some((name, level)) => refuse(level, name, "it does not know this feature".into()),
         None => Ok(()),
     }
@@ -116,9 +116,9 @@ impl DecisionBuilder<'_, '_> {
             Some(old) => old.epoch,
             None => self.next_record_offset(),
         };
-        let record = self.registration(request, epoch, same_process.as_deref());
+        let record = self.registration_record(request, epoch, same_process.as_deref());
         self.add(record);
-        self.soft.start_session(id, epoch, self.ctx.now, self.state);
+        self.soft_state.start_session(id, epoch, self.ctx.now, self.state);
         Ok(epoch)
     }
 
@@ -133,7 +133,7 @@ impl DecisionBuilder<'_, '_> {
         let is_own = old.id == self.state.settings.node_id;
         let has_old_dir = old.log_dirs.iter().any(|dir| request.log_dirs.contains(dir));
         let is_restart = is_own || has_old_dir || old.log_dirs.is_empty();
-        let may_be_running = self.soft.has_session(old.id, old.epoch) || !(old.fenced || is_restart);
+        let may_be_running = self.soft_state.has_session(old.id, old.epoch) || !(old.fenced || is_restart);
         // If the broker shares a node with the only controller, this metadata is on the sender's own machine,
         // so the sender cannot be an old machine that another one has replaced.
         let is_only_controller = is_own && self.image().controllers.keys().all(|id| *id == old.id);
@@ -146,15 +146,15 @@ impl DecisionBuilder<'_, '_> {
     /// Checks that each log directory has a unique id, which no other broker has registered.
     fn check_dirs(&self, request: &BrokerRegistrationRequest) -> Result<(), ErrorCode> {
         let dirs = &request.log_dirs;
-        if self.state.level() < levels::DIRECTORIES {
+        if self.state.metadata_version() < levels::DIRECTORIES {
             return Ok(());
         }
         let mut sorted = dirs.clone();
         sorted.sort_unstable();
-        let twice = sorted.windows(2).any(|pair| pair[0] == pair[1]);
+        let has_duplicates = sorted.windows(2).any(|pair| pair[0] == pair[1]);
         let others = self.image().brokers.values().filter(|broker| broker.id != request.broker_id.0);
-        let foreign = others.flat_map(|broker| &broker.log_dirs).any(|dir| dirs.contains(dir));
-        if dirs.is_empty() || dirs.iter().any(|dir| is_reserved(*dir)) || twice || foreign {
+        let has_foreign_dir = others.flat_map(|broker| &broker.log_dirs).any(|dir| dirs.contains(dir));
+        if dirs.is_empty() || dirs.iter().any(|dir| is_reserved(*dir)) || has_duplicates || has_foreign_dir {
             return Err(ErrorCode::INVALID_REGISTRATION);
         }
         Ok(())
@@ -164,13 +164,13 @@ impl DecisionBuilder<'_, '_> {
     /// the broker may have lost records, so it is also removed from the eligible leader replicas (KIP-966).
     /// The same applies to its replicas in log directories that it no longer has, because they come back
     /// empty.
-    fn remove_old_process(&mut self, request: &BrokerRegistrationRequest, clean: bool) {
+    fn remove_old_process(&mut self, request: &BrokerRegistrationRequest, was_clean_shutdown: bool) {
         let id = request.broker_id.0;
         let dirs = &request.log_dirs;
         let elr_enabled = self.state.elr_enabled();
         let is_gone = |dir| !is_reserved(dir) && !dirs.contains(&dir);
         let unclean = |partition: &Partition| {
-            elr_enabled && (!clean || partition.directory_of(id).is_some_and(is_gone))
+            elr_enabled && (!was_clean_shutdown || partition.directory_of(id).is_some_and(is_gone))
         };
         let is_affected = |partition: &Partition| {
             partition.is_in_sync(id)
@@ -186,17 +186,17 @@ impl DecisionBuilder<'_, '_> {
 
     /// Returns the registration record. The broker epoch is the offset of the first registration of this
     /// process.
-    fn registration(
+    fn registration_record(
         &self,
         request: &BrokerRegistrationRequest,
         epoch: i64,
         same_process: Option<&BrokerRegistration>,
     ) -> RegisterBrokerRecord {
-        let end_points = request.listeners.iter().map(|at| BrokerEndpoint {
-            name: at.name.clone(),
-            host: at.host.clone(),
-            port: at.port,
-            security_protocol: at.security_protocol,
+        let end_points = request.listeners.iter().map(|listener| BrokerEndpoint {
+            name: listener.name.clone(),
+            host: listener.host.clone(),
+            port: listener.port,
+            security_protocol: listener.security_protocol,
             ..Default::default()
         });
         let features = request.features.iter().map(|feature| BrokerFeature {
@@ -205,7 +205,7 @@ impl DecisionBuilder<'_, '_> {
             max_supported_version: feature.max_supported_version,
             ..Default::default()
         });
-        let dirs = self.state.level() >= levels::DIRECTORIES;
+        let records_dirs = self.state.metadata_version() >= levels::DIRECTORIES;
         RegisterBrokerRecord {
             broker_id: request.broker_id.0,
             incarnation_id: request.incarnation_id,
@@ -216,7 +216,7 @@ impl DecisionBuilder<'_, '_> {
             // A retry by the same process keeps the registered state. A new process begins fenced.
             fenced: same_process.is_none_or(|old| old.fenced),
             in_controlled_shutdown: same_process.is_some_and(|old| old.in_controlled_shutdown),
-            log_dirs: if dirs { request.log_dirs.clone() } else { Vec::new() },
+            log_dirs: if records_dirs { request.log_dirs.clone() } else { Vec::new() },
             cordoned_log_dirs: same_process.and_then(|old| old.cordoned_log_dirs.clone()),
             ..Default::default()
         }

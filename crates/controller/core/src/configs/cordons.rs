@@ -16,7 +16,7 @@ pub(super) fn check_level(
     change: &ConfigChange,
 ) -> Result<(), ApiError> {
     let is_cordon = resource.kind == ResourceType::BROKER && *change.name == *CORDONED_DIRS;
-    if !is_cordon || state.level() >= levels::CORDONED_DIRS {
+    if !is_cordon || state.metadata_version() >= levels::CORDONED_DIRS {
         return Ok(());
     }
     if change.value.is_none() && state.image.configs.get(resource).contains_key(CORDONED_DIRS) {

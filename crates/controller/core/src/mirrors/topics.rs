@@ -117,8 +117,8 @@ impl DecisionBuilder<'_, '_> {
             return Err(refusal(format!("{} may still have an open transaction", topic.name)));
         }
         let configs = self.image().topic_config(&topic.name).clone();
-        self.write_topic(&topic.name, stored::clear_partitions(&configs)?)?;
-        self.write_topic(&topic.name, [CUTOVER.write(&configs, None)?])?;
+        self.write_topic_state(&topic.name, stored::clear_partitions(&configs)?)?;
+        self.write_topic_state(&topic.name, [CUTOVER.write(&configs, None)?])?;
         // `since` is reset to now, because the last local transactions may have committed consumer offsets
         // after the topic became read-only, and the source's consumer offsets must replace those too.
         let since = self.ctx.wall.0;
@@ -162,7 +162,7 @@ impl DecisionBuilder<'_, '_> {
         let values = stored::complete_values(reached.unwrap_or_default(), self.ctx.wall);
         for (chunk, value) in values.iter().enumerate() {
             let write = COMPLETE.at(chunk).write(self.image().topic_config(&topic.name), Some(value))?;
-            self.write_topic(&topic.name, [write])?;
+            self.write_topic_state(&topic.name, [write])?;
         }
         let count = spec.partitions.min(topic.partition_count() + MAX_PARTITIONS_PER_REQUEST as i32);
         if count > topic.partition_count() {
@@ -181,9 +181,13 @@ impl DecisionBuilder<'_, '_> {
             let topic =
                 topic.ok_or_else(|| refusal(format!("{} cannot be mirrored", truncate_name(name))))?;
             let old = match TopicMirror::of(self.image().topic_config(name)) {
-                Some(it) if it.state.precedes_cutover() && it.name == mirror => continue,
-                Some(it) if it.state.is_read_only() => {
-                    return Err(refusal(format!("{name} is {} in the mirror {}", it.state.name(), it.name)));
+                Some(existing) if existing.state.precedes_cutover() && existing.name == mirror => continue,
+                Some(existing) if existing.state.is_read_only() => {
+                    return Err(refusal(format!(
+                        "{name} is {} in the mirror {}",
+                        existing.state.name(),
+                        existing.name
+                    )));
                 }
                 old => old,
             };
@@ -193,8 +197,8 @@ impl DecisionBuilder<'_, '_> {
             let mirrored = TopicMirror {
                 since: self.ctx.wall.0,
                 start_epoch: Some(epoch),
-                own_epoch: old.as_ref().and_then(|it| it.own_epoch),
-                source_id: old.and_then(|it| it.source_id),
+                own_epoch: old.as_ref().and_then(|existing| existing.own_epoch),
+                source_id: old.and_then(|existing| existing.source_id),
                 ..TopicMirror::new(mirror, MirrorState::Starting)
             };
             self.store_topic_mirror(name, &mirrored)?;
@@ -271,7 +275,7 @@ impl DecisionBuilder<'_, '_> {
             if mirrored.state.follows_source() {
                 for (chunk, ends) in ends.chunks(PARTITIONS_PER_KEY).map(<[_]>::to_vec).enumerate() {
                     let write = DRAINED.at(chunk).write(self.image().topic_config(name), Some(&ends))?;
-                    self.write_topic(name, [write])?;
+                    self.write_topic_state(name, [write])?;
                 }
             }
         }
@@ -284,7 +288,10 @@ impl DecisionBuilder<'_, '_> {
         for (name, own_epoch) in topics {
             if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, *own_epoch) {
                 let cutover = (*own_epoch, topic.partition_count(), old_ids);
-                self.write_topic(name, [CUTOVER.write(self.image().topic_config(name), Some(&cutover))?])?;
+                self.write_topic_state(
+                    name,
+                    [CUTOVER.write(self.image().topic_config(name), Some(&cutover))?],
+                )?;
                 self.change_topic_mirror(name, |old| TopicMirror { state: MirrorState::Stopped, ..old })?;
             }
         }
@@ -299,7 +306,7 @@ impl DecisionBuilder<'_, '_> {
         own_epoch: LeaderEpoch,
     ) -> MirrorResult {
         if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, own_epoch) {
-            self.write_topic(name, DRAINED.clear(self.image().topic_config(name))?)?;
+            self.write_topic_state(name, DRAINED.clear(self.image().topic_config(name))?)?;
             let state = MirrorState::Mirroring;
             self.change_topic_mirror(name, |old| TopicMirror { state, own_epoch: None, ..old })?;
             self.raise_all_epochs(&topic, next_epoch(&topic));
@@ -326,7 +333,7 @@ impl DecisionBuilder<'_, '_> {
         for (name, index, consent) in consents {
             if self.find_mirror_topic(mirror, name)?.topic.partition(*index).is_some() {
                 let write = CONSENTS.at(index).write(self.image().topic_config(name), Some(consent))?;
-                self.write_topic(name, [write])?;
+                self.write_topic_state(name, [write])?;
             }
         }
         Ok(())
@@ -340,12 +347,12 @@ impl DecisionBuilder<'_, '_> {
         partitions: &[(String, i32, LeaderEpoch)],
     ) -> MirrorResult {
         let mut raised = BTreeSet::new();
-        for (name, index, used) in partitions {
+        for (name, index, source_epoch) in partitions {
             if let Ok(MirroredTopic { topic, .. }) = self.find_mirror_topic(mirror, name)
-                && let Some(old) = topic.partition(*index).filter(|old| old.leader_epoch <= *used)
+                && let Some(old) = topic.partition(*index).filter(|old| old.leader_epoch <= *source_epoch)
                 && raised.insert((name, index))
             {
-                self.raise_epoch(&topic, *index, old, epoch_above_source(*used)?);
+                self.raise_epoch(&topic, *index, old, epoch_above_source(*source_epoch)?);
             }
         }
         Ok(())
@@ -380,10 +387,14 @@ impl DecisionBuilder<'_, '_> {
     }
 
     fn store_topic_mirror(&mut self, topic: &str, mirrored: &TopicMirror) -> MirrorResult {
-        self.write_topic(topic, [TOPIC.write(self.image().topic_config(topic), Some(mirrored))?])
+        self.write_topic_state(topic, [TOPIC.write(self.image().topic_config(topic), Some(mirrored))?])
     }
 
-    fn write_topic(&mut self, topic: &str, writes: impl IntoIterator<Item = StateWrite>) -> MirrorResult {
+    fn write_topic_state(
+        &mut self,
+        topic: &str,
+        writes: impl IntoIterator<Item = StateWrite>,
+    ) -> MirrorResult {
         self.write_state(&ConfigResource::topic(topic), writes)
     }
 }

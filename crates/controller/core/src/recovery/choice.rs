@@ -70,7 +70,11 @@ impl<'a> Candidates<'a> {
     /// that has kept the committed records.
     pub(super) fn automatic_winner(&self, has_timed_out: bool) -> Option<NodeId> {
         let is_awaited = |node: NodeId| !has_timed_out || self.members.contains(&node);
-        if self.nodes(ReplicaStatus::Absent).any(is_awaited) { None } else { self.proven_winner() }
+        if self.nodes_with_status(ReplicaStatus::Absent).any(is_awaited) {
+            None
+        } else {
+            self.proven_winner()
+        }
     }
 
     /// Returns the leader of an unclean election, or `None` if no replica has reported. A replica that cannot
@@ -80,14 +84,18 @@ impl<'a> Candidates<'a> {
     pub(super) fn unclean_winner(&self) -> Option<NodeId> {
         let open = most_complete(self.reports())?;
         // The number of offsets that salvaging a closed log would keep.
-        let kept = |log: &LogReport| match log.loss {
+        let salvageable = |log: &LogReport| match log.loss {
             Some(LogLoss::Closed { end, missing }) => end.saturating_sub(missing),
             _ => 0,
         };
-        let closed = self.reports().filter(|(_, log)| kept(log) > open.1.end);
-        let (node, log) = closed.min_by_key(|(_, log)| Reverse(kept(log))).unwrap_or(open);
-        let unknown = if log.loss.is_some() { self.nodes(ReplicaStatus::CannotReport).next() } else { None };
-        self.proven_winner().or(unknown).or(Some(node))
+        let closed = self.reports().filter(|(_, log)| salvageable(log) > open.1.end);
+        let (node, log) = closed.min_by_key(|(_, log)| Reverse(salvageable(log))).unwrap_or(open);
+        let unreported = if log.loss.is_some() {
+            self.nodes_with_status(ReplicaStatus::CannotReport).next()
+        } else {
+            None
+        };
+        self.proven_winner().or(unreported).or(Some(node))
     }
 
     /// Returns the replica that provably has every committed record found in the available logs. Returns
@@ -101,12 +109,14 @@ impl<'a> Candidates<'a> {
         // Without a reporting member that still has the end of its log, the reports prove nothing. Only a
         // member on a Kafka broker can then be elected, because it is not known to have lost anything.
         if !members.clone().any(|(_, log)| matches!(log.loss, None | Some(LogLoss::Start { .. }))) {
-            return self.nodes(ReplicaStatus::CannotReport).find(|node| self.members.contains(node));
+            return self
+                .nodes_with_status(ReplicaStatus::CannotReport)
+                .find(|node| self.members.contains(node));
         }
         // Start from the best member's log, and look for logs that contain it and have more records.
         let (member, base) = most_complete(members.clone())?;
         let has_lost_start = |log: &LogReport| matches!(log.loss, Some(LogLoss::Start { .. }));
-        let continues = |log: &LogReport, other: &LogReport| {
+        let extends = |log: &LogReport, other: &LogReport| {
             let begins_earlier = has_lost_start(other) && log.loss.is_none() && log.start < other.start;
             // A non-member that has lost its oldest segments never qualifies, because the records in them may
             // never have been committed.
@@ -114,21 +124,21 @@ impl<'a> Candidates<'a> {
         };
         // The leader epochs may show that a log extends the member's only through a third log in between, for
         // example when the member has deleted all its records.
-        let longer = self.reports().filter(|(_, log)| {
-            let is_between = |(_, third): Candidate<'_>| continues(third, base) && continues(log, third);
-            continues(log, base) || self.reports().any(is_between)
+        let extensions = self.reports().filter(|(_, log)| {
+            let is_between = |(_, third): Candidate<'_>| extends(third, base) && extends(log, third);
+            extends(log, base) || self.reports().any(is_between)
         });
-        let (node, longest) = most_complete(longer.clone()).unwrap_or((member, base));
+        let (node, longest) = most_complete(extensions.clone()).unwrap_or((member, base));
         // A member blocks the election if its closed files reach further than the winner's log, or if it
         // still has the oldest records, which the winner has lost.
-        let has_more = |(_, log): Candidate<'_>| match (log.loss, longest.loss) {
+        let blocks_election = |(_, log): Candidate<'_>| match (log.loss, longest.loss) {
             (Some(LogLoss::Closed { end, .. }), _) => end > longest.end,
             (None, Some(LogLoss::Start { .. })) => log.start < longest.start,
             _ => false,
         };
         // If the winner does not contain all the other extensions, two logs have diverged.
-        let is_unrivaled = longer.into_iter().all(|(_, log)| longest.contains(log));
-        (is_unrivaled && !members.into_iter().any(has_more)).then_some(node)
+        let is_unrivaled = extensions.into_iter().all(|(_, log)| longest.contains(log));
+        (is_unrivaled && !members.into_iter().any(blocks_election)).then_some(node)
     }
 
     fn reports(&self) -> impl Iterator<Item = Candidate<'a>> + Clone {
@@ -138,7 +148,7 @@ impl<'a> Candidates<'a> {
         })
     }
 
-    fn nodes(&self, wanted: ReplicaStatus<'a>) -> impl Iterator<Item = NodeId> {
+    fn nodes_with_status(&self, wanted: ReplicaStatus<'a>) -> impl Iterator<Item = NodeId> {
         self.replicas.iter().filter(move |(_, status)| *status == wanted).map(|(node, _)| *node)
     }
 }

@@ -53,7 +53,7 @@ impl DecisionBuilder<'_, '_> {
         let layers = self.state.layers();
         let (topics, duplicates) = without_duplicates(&request.topics, |topic| topic.name.as_str());
         let mut response = CreateTopicsResponse::default();
-        if too_many(&topics, &layers) {
+        if has_too_many_partitions(&topics, &layers) {
             let message = "Excessively large number of partitions per request.";
             let error = ApiError::new(ErrorCode::POLICY_VIOLATION, message);
             response.topics =
@@ -64,7 +64,7 @@ impl DecisionBuilder<'_, '_> {
         let defaults = defaults(&layers);
         response.topics.extend(duplicates.into_iter().map(|name| refused(name, duplicate_name())));
         for topic in topics {
-            match self.plan(topic, &layers, &defaults, &colliding_topics) {
+            match self.validate_topic(topic, &layers, &defaults, &colliding_topics) {
                 Ok(planned) => {
                     if !request.validate_only {
                         self.records.extend(planned.records);
@@ -93,7 +93,7 @@ impl DecisionBuilder<'_, '_> {
 
     /// Validates a topic and returns its records. It does not add them, because the request may be
     /// `validate_only`.
-    fn plan(
+    fn validate_topic(
         &mut self,
         topic: &CreatableTopic,
         layers: &Layers,
@@ -108,7 +108,7 @@ impl DecisionBuilder<'_, '_> {
         } else {
             self.manual_assignment(topic)?
         };
-        let (id, epoch) = self.identity(topic)?;
+        let (id, epoch) = self.topic_id_and_epoch(topic)?;
         let mut records =
             vec![self.state.entry(TopicRecord { name: wire(name), topic_id: id.0, ..Default::default() })];
         for (key, value) in &configs {
@@ -135,14 +135,14 @@ impl DecisionBuilder<'_, '_> {
             }));
         }
         // Fails if the client has used up its quota for creating partitions (KIP-599).
-        self.charge(count)?;
+        self.charge_mutation_quota(count)?;
         let result = CreatableTopicResult::default()
             .with_error_message(None)
             .with_name(topic.name.clone())
             .with_topic_id(id.0)
             .with_num_partitions(i32::try_from(count).expect("limited per request"))
             .with_replication_factor(i16::try_from(factor).expect("at most one per broker"))
-            .with_configs(Some(described(&overrides, defaults)));
+            .with_configs(Some(response_configs(&overrides, defaults)));
         Ok(ValidatedTopic { records, result })
     }
 
@@ -170,7 +170,7 @@ impl DecisionBuilder<'_, '_> {
 
     /// Returns the id of a new topic and the initial epoch of its partitions. These are a random id and 0,
     /// unless the request restores a deleted topic ([`Undelete`]).
-    fn identity(&mut self, topic: &CreatableTopic) -> Result<(TopicId, i32), ApiError> {
+    fn topic_id_and_epoch(&mut self, topic: &CreatableTopic) -> Result<(TopicId, i32), ApiError> {
         let Some(Undelete { topic_id, epoch }) = Undelete::of(topic) else {
             return Ok((self.new_topic_id(), 0));
         };
@@ -301,7 +301,7 @@ fn configs(topic: &CreatableTopic, layers: &Layers) -> Result<Vec<Config>, ApiEr
 
 /// Returns the topic's whole configuration for the response (KIP-525). Unlike DescribeConfigs, the response
 /// repeats the values of the request as they were written.
-fn described(overrides: &Overrides, defaults: &[CreatableTopicConfigs]) -> Vec<CreatableTopicConfigs> {
+fn response_configs(overrides: &Overrides, defaults: &[CreatableTopicConfigs]) -> Vec<CreatableTopicConfigs> {
     let mut entries = defaults.to_vec();
     for (name, value) in overrides {
         let own = CreatableTopicConfigs::default()
@@ -348,7 +348,7 @@ fn source_of_default(key: &str, layers: &Layers) -> ConfigSource {
 
 /// True if the topics have more partitions than one request may create. Kafka then refuses every entry of the
 /// request, also those with other errors.
-fn too_many(topics: &[&CreatableTopic], layers: &Layers) -> bool {
+fn has_too_many_partitions(topics: &[&CreatableTopic], layers: &Layers) -> bool {
     let default = usize::try_from(layers.int("num.partitions")).unwrap_or(1);
     let topics = topics.iter().filter(|topic| topic.name.as_str() != METADATA_TOPIC);
     let partitions = topics.map(|topic| match usize::try_from(topic.num_partitions) {

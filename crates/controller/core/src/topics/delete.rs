@@ -98,7 +98,9 @@ impl DecisionBuilder<'_, '_> {
             let message = "The provided topic name maps to an ID that was already supplied.";
             return failed(name, topic.id, invalid(message));
         }
-        if let Err(error) = check_deletion(&topic.name).and_then(|()| self.charge(topic.partitions.len())) {
+        if let Err(error) =
+            check_deletion(&topic.name).and_then(|()| self.charge_mutation_quota(topic.partitions.len()))
+        {
             return failed(name, topic.id, error);
         }
         self.add(RemoveTopicRecord { topic_id: topic.id.0, ..Default::default() });

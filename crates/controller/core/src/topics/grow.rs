@@ -85,7 +85,7 @@ impl DecisionBuilder<'_, '_> {
             let record = self.new_partition(topic.id, index, replicas)?;
             records.push(self.state.entry(record));
         }
-        self.charge(records.len())?;
+        self.charge_mutation_quota(records.len())?;
         Ok(records)
     }
 

@@ -25,7 +25,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Age at which a connection is replaced, because a TLS listener closes a silent connection after 30 s.
 const REFRESH: Duration = Duration::from_secs(20);
 /// Time that an exiting process needs to close all its sockets.
-const ENDING: Duration = Duration::from_millis(500);
+const EXIT_DELAY: Duration = Duration::from_millis(500);
 /// Minimum time for which a closed connection is kept as evidence, unless a new one succeeds. A controller
 /// election may have to finish before the evidence is used.
 const KEEP_CLOSED: Duration = Duration::from_secs(10);
@@ -71,7 +71,7 @@ impl IdleConnections {
     }
 
     /// Runs one task for each unfenced Ottla broker except `own`.
-    pub(crate) async fn follow(self: Arc<Self>, own: NodeId) {
+    pub(crate) async fn run(self: Arc<Self>, own: NodeId) {
         // Only Ottla's brokers support mirrors, so that feature identifies them.
         let start = |broker: &Arc<BrokerRegistration>| {
             broker
@@ -88,8 +88,8 @@ impl IdleConnections {
         let mut backoff = BACKOFF;
         let mut held_until = Instant::now();
         loop {
-            if let Some(contact) = self.reach(&broker).await {
-                self.hold(process, Arc::new(contact)).await;
+            if let Some(contact) = self.connect_to_broker(&broker).await {
+                self.hold_connection(process, Arc::new(contact)).await;
                 held_until = Instant::now();
                 backoff.reset();
             } else {
@@ -105,7 +105,7 @@ impl IdleConnections {
     }
 
     /// Stores the broker's new connection, and returns when it is time to replace it.
-    async fn hold(&self, process: BrokerIncarnation, contact: Arc<LivenessConnection>) {
+    async fn hold_connection(&self, process: BrokerIncarnation, contact: Arc<LivenessConnection>) {
         self.health.update(process, |it| it.idle = Some(contact.clone()));
         let began = Instant::now();
         let _ = timeout(REFRESH, contact.lost()).await;
@@ -113,11 +113,11 @@ impl IdleConnections {
         // connection could succeed, replace this evidence, and then be reset, which proves nothing. In the
         // other cases, the delay only limits the connection rate.
         let since = if contact.was_closed_by_peer() { Instant::now() } else { began };
-        sleep_until(since + ENDING).await;
+        sleep_until(since + EXIT_DELAY).await;
     }
 
     /// Returns a connection to the first listener that accepts one.
-    async fn reach(&self, broker: &BrokerRegistration) -> Option<LivenessConnection> {
+    async fn connect_to_broker(&self, broker: &BrokerRegistration) -> Option<LivenessConnection> {
         let named = self.listener.as_deref().and_then(|name| broker.listener(name));
         for at in named.map_or(&broker.listeners[..], std::slice::from_ref) {
             if let Ok(contact) = contact(None, &at.host, at.port, CONNECT_TIMEOUT, &self.options).await {

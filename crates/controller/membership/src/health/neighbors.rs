@@ -48,13 +48,13 @@ pub fn start(node_id: NodeId, listener: &str, peers: PeerOptions, health: &Arc<P
     let health = health.clone();
     Task::start("neighbours", async move {
         let start = |broker: &Arc<BrokerRegistration>| {
-            let at = broker.listener(&listener)?.clone();
+            let endpoint = broker.listener(&listener)?.clone();
             let watched = WatchedBroker {
                 health: health.clone(),
                 process: (broker.id, broker.epoch),
                 is_connected: false,
             };
-            Some(Task::start("neighbour-connection", keep_connected(watched, at, peers.clone())))
+            Some(Task::start("neighbour-connection", keep_connected(watched, endpoint, peers.clone())))
         };
         health.watch_brokers(node_id, start).await;
     })
@@ -84,23 +84,24 @@ impl Drop for WatchedBroker {
 }
 
 /// Maintains a connection to a broker, and records when it is lost.
-async fn keep_connected(mut watched: WatchedBroker, at: Endpoint, peers: PeerOptions) {
+async fn keep_connected(mut watched: WatchedBroker, endpoint: Endpoint, peers: PeerOptions) {
     let health = watched.health.clone();
     let process @ (id, _) = watched.process;
     let mut short_lived_count = 0;
     // True if the broker has closed a connection in an orderly way, and has not responded since.
     let mut has_closed = false;
     loop {
-        match contact(Some(PeerId::Broker(id)), &at.host, at.port, CONNECT_TIMEOUT, &peers).await {
+        match contact(Some(PeerId::Broker(id)), &endpoint.host, endpoint.port, CONNECT_TIMEOUT, &peers).await
+        {
             Ok(mut contact) => {
                 let since = Instant::now();
                 watched.is_connected = true;
                 let connection = health.add_connection(process);
-                let alive = || {
+                let on_response = || {
                     has_closed = false;
                     health.clear_missing(process);
                 };
-                let end = probe_until_end(&mut contact, &connection, alive).await;
+                let end = probe_until_end(&mut contact, &connection, on_response).await;
                 has_closed |= contact.was_closed_by_peer();
                 // This must happen before `connection` is dropped, so that the requests waiting for a probe
                 // see the loss and go on to wait for the controller's decision.
@@ -147,11 +148,12 @@ enum DisconnectReason {
     WrongNode,
 }
 
-/// Sends an initial probe, and another whenever a request needs one. Calls `alive` after every response.
+/// Sends an initial probe, and another whenever a request needs one. Calls `on_response` after every
+/// response.
 async fn probe_until_end(
     contact: &mut LivenessConnection,
     connection: &ProbedConnection,
-    mut alive: impl FnMut(),
+    mut on_response: impl FnMut(),
 ) -> DisconnectReason {
     loop {
         let in_time = match probe(contact, connection).await {
@@ -160,7 +162,7 @@ async fn probe_until_end(
             Err(PeerError::WrongNode(_)) => return DisconnectReason::WrongNode,
             Err(_) => return DisconnectReason::Lost,
         };
-        alive();
+        on_response();
         let next = async {
             if in_time {
                 connection.wait_until_needed().await;
@@ -206,12 +208,13 @@ mod tests {
     use super::*;
 
     fn image(port: u16, fenced: bool) -> Arc<Image> {
-        let at = Endpoint { name: "PLAINTEXT".into(), host: "127.0.0.1".into(), port, security_protocol: 0 };
+        let endpoint =
+            Endpoint { name: "PLAINTEXT".into(), host: "127.0.0.1".into(), port, security_protocol: 0 };
         let broker = BrokerRegistration {
             id: 2,
             epoch: 20,
             incarnation_id: uuid::Uuid::nil(),
-            listeners: vec![at],
+            listeners: vec![endpoint],
             features: Vec::new(),
             rack: None,
             fenced,

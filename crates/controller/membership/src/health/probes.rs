@@ -52,7 +52,7 @@ impl ProbeCounters {
     }
 
     /// True if requests need not wait for this probe any longer.
-    fn is_over(self, probe: u64) -> bool {
+    fn is_answered_or_overdue(self, probe: u64) -> bool {
         self.overdue || self.answered >= probe
     }
 }
@@ -72,13 +72,16 @@ impl PeerHealth {
         ProbedConnection { health: self.clone(), process, state }
     }
 
-    /// Returns the connections whose probes a response must wait for. `names` returns true for the brokers in
-    /// the response.
-    pub(super) fn probe_states(&self, mut names: impl FnMut(NodeId) -> bool) -> Vec<Arc<ProbeState>> {
+    /// Returns the connections whose probes a response must wait for. `is_in_response` returns true for the
+    /// brokers in the response.
+    pub(super) fn probe_states(
+        &self,
+        mut is_in_response: impl FnMut(NodeId) -> bool,
+    ) -> Vec<Arc<ProbeState>> {
         let table = self.table.lock();
         let states = table.iter().filter_map(|((id, _), health)| Some((*id, health.probes.as_ref()?)));
         states
-            .filter(|(id, state)| !state.is_overdue() && names(*id))
+            .filter(|(id, state)| !state.is_overdue() && is_in_response(*id))
             .map(|(_, state)| state.clone())
             .collect()
     }
@@ -87,10 +90,10 @@ impl PeerHealth {
 /// Sends a probe on each connection, and waits until each probe is answered, overdue or disconnected.
 pub(super) async fn probe_all(states: Vec<Arc<ProbeState>>) {
     let wanted: Vec<_> = states.iter().map(|state| state.request_probe()).collect();
-    for (mut count, probe) in wanted {
+    for (mut counters, probe) in wanted {
         // The result can be ignored: a lost connection counts as overdue, and `states` keeps the sender
         // alive.
-        let _ = count.wait_for(|count| count.is_over(probe)).await;
+        let _ = counters.wait_for(|counters| counters.is_answered_or_overdue(probe)).await;
     }
 }
 
@@ -102,8 +105,8 @@ impl ProbeState {
     fn request_probe(&self) -> (watch::Receiver<ProbeCounters>, u64) {
         let mut probe = 0;
         // The closure returns `false` so that waiting requests are not woken, since no probe was answered.
-        self.counters.send_if_modified(|count| {
-            probe = count.request_probe();
+        self.counters.send_if_modified(|counters| {
+            probe = counters.request_probe();
             false
         });
         self.wanted.notify_one();
@@ -125,8 +128,8 @@ impl ProbedConnection {
         loop {
             let mut send = false;
             // Count the probe as sent. The closure returns `false` so that waiting requests are not woken.
-            self.state.counters.send_if_modified(|count| {
-                send = count.send_wanted();
+            self.state.counters.send_if_modified(|counters| {
+                send = counters.send_wanted();
                 false
             });
             if send {
@@ -144,7 +147,7 @@ impl ProbedConnection {
     /// Records that the neighbor has not responded in time. Requests stop waiting for it until the next call
     /// of [`record_answer`](Self::record_answer).
     pub fn record_timeout(&self) {
-        self.state.counters.send_modify(|count| count.overdue = true);
+        self.state.counters.send_modify(|counters| counters.overdue = true);
     }
 }
 
@@ -163,36 +166,36 @@ mod tests {
 
     #[test]
     fn needs_a_new_probe_when_one_is_in_flight() {
-        let mut count = ProbeCounters::default();
-        assert!(!count.send_wanted());
-        let first = count.request_probe();
-        assert!(count.send_wanted() && !count.send_wanted());
-        let second = count.request_probe();
-        count.record_answer();
-        assert!(count.is_over(first) && !count.is_over(second));
-        assert!(count.send_wanted());
-        count.record_answer();
-        assert!(count.is_over(second));
+        let mut counters = ProbeCounters::default();
+        assert!(!counters.send_wanted());
+        let first = counters.request_probe();
+        assert!(counters.send_wanted() && !counters.send_wanted());
+        let second = counters.request_probe();
+        counters.record_answer();
+        assert!(counters.is_answered_or_overdue(first) && !counters.is_answered_or_overdue(second));
+        assert!(counters.send_wanted());
+        counters.record_answer();
+        assert!(counters.is_answered_or_overdue(second));
     }
 
     #[test]
     fn sends_one_probe_for_all_waiting_requests() {
-        let mut count = ProbeCounters::default();
-        let probes: Vec<u64> = (0..1000).map(|_| count.request_probe()).collect();
-        assert!(count.send_wanted() && !count.send_wanted());
-        count.record_answer();
-        assert!(probes.into_iter().all(|probe| count.is_over(probe)));
+        let mut counters = ProbeCounters::default();
+        let probes: Vec<u64> = (0..1000).map(|_| counters.request_probe()).collect();
+        assert!(counters.send_wanted() && !counters.send_wanted());
+        counters.record_answer();
+        assert!(probes.into_iter().all(|probe| counters.is_answered_or_overdue(probe)));
     }
 
     #[test]
     fn waits_again_after_an_overdue_answer() {
-        let mut count = ProbeCounters::default();
-        let probe = count.request_probe();
-        assert!(count.send_wanted());
-        count.overdue = true;
-        assert!(count.is_over(probe));
-        count.record_answer();
-        let next = count.request_probe();
-        assert!(!count.is_over(next));
+        let mut counters = ProbeCounters::default();
+        let probe = counters.request_probe();
+        assert!(counters.send_wanted());
+        counters.overdue = true;
+        assert!(counters.is_answered_or_overdue(probe));
+        counters.record_answer();
+        let next = counters.request_probe();
+        assert!(!counters.is_answered_or_overdue(next));
     }
 }

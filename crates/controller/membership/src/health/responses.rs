@@ -35,35 +35,40 @@ impl PeerHealth {
     }
 
     /// True if a response has to wait for [`wait_for_liveness`](Self::wait_for_liveness), because it names a
-    /// broker that may be lost. `names` returns true for the brokers in the response.
-    pub fn needs_liveness_check(self: &Arc<Self>, mut names: impl FnMut(NodeId) -> bool) -> bool {
-        !self.probe_states(&mut names).is_empty() || self.pending_decision(&mut names).is_some()
+    /// broker that may be lost. `is_in_response` returns true for the brokers in the response.
+    pub fn needs_liveness_check(self: &Arc<Self>, mut is_in_response: impl FnMut(NodeId) -> bool) -> bool {
+        !self.probe_states(&mut is_in_response).is_empty()
+            || self.pending_decision(&mut is_in_response).is_some()
     }
 
     /// Waits until each broker in a response has shown that it is alive, the controller has handled its loss,
     /// or a timeout expires.
     ///
-    /// `names` returns true if a response built from the given image would name the given broker. Afterwards,
-    /// the caller must build the response from the newest image.
-    pub async fn wait_for_liveness(self: &Arc<Self>, names: impl Fn(&Image, NodeId) -> bool) {
+    /// `is_in_response` returns true if a response built from the given image would name the given broker.
+    /// Afterwards, the caller must build the response from the newest image.
+    pub async fn wait_for_liveness(self: &Arc<Self>, is_in_response: impl Fn(&Image, NodeId) -> bool) {
         let image = self.image.get();
-        probe_all(self.probe_states(|broker| names(&image, broker))).await;
+        probe_all(self.probe_states(|broker| is_in_response(&image, broker))).await;
         let image = self.image.get();
-        let decision = self.pending_decision(&mut |broker| names(&image, broker));
+        let decision = self.pending_decision(&mut |broker| is_in_response(&image, broker));
         if let Some(decision) = decision {
             decision.await;
         }
     }
 
-    /// Returns a future to wait for if a response would name a missing broker. `concerns` returns true for
-    /// the brokers in the response. The future completes when the controller has handled the loss, when the
-    /// broker responds again, or after a timeout.
+    /// Returns a future to wait for if a response would name a missing broker. `is_in_response` returns true
+    /// for the brokers in the response. The future completes when the controller has handled the loss, when
+    /// the broker responds again, or after a timeout.
     pub fn pending_decision(
         self: &Arc<Self>,
-        concerns: &mut dyn FnMut(NodeId) -> bool,
+        is_in_response: &mut dyn FnMut(NodeId) -> bool,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let until =
-            self.awaited_decisions().into_iter().filter(|(id, _)| concerns(*id)).map(|it| it.1).max()?;
+        let until = self
+            .awaited_decisions()
+            .into_iter()
+            .filter(|(id, _)| is_in_response(*id))
+            .map(|it| it.1)
+            .max()?;
         let health = self.clone();
         Some(async move {
             let mut watch = health.image.watch();
@@ -93,14 +98,16 @@ impl PeerHealth {
             .filter_map(|(lost, it)| Some((*lost, it.missing_since? + DECISION_TIMEOUT)))
             .collect();
         // The second condition is checked last because it scans all partitions.
-        losses.retain(|(lost, until)| *until > Instant::now() && undecided(&self.image.load(), *lost));
+        losses.retain(|(lost, until)| {
+            *until > Instant::now() && awaits_controller_decision(&self.image.load(), *lost)
+        });
         losses.into_iter().map(|((id, _), until)| (id, until)).collect()
     }
 }
 
 /// True if the controller is still expected to act on the loss of this broker process: it has neither been
 /// fenced nor replaced, and there is a change that the controller could make (see [`is_sole_isr_member`]).
-fn undecided(image: &Image, (id, epoch): BrokerIncarnation) -> bool {
+fn awaits_controller_decision(image: &Image, (id, epoch): BrokerIncarnation) -> bool {
     image.broker(id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced)
         && !is_sole_isr_member(image, id)
 }
@@ -180,7 +187,7 @@ mod tests {
                     PartitionRecord { partition_id, topic_id, isr: isr.to_vec(), ..Default::default() };
                 image.apply(&MetadataEntry::at_level(record, 25));
             }
-            undecided(&image, (2, 20))
+            awaits_controller_decision(&image, (2, 20))
         };
         assert!(is_undecided(&[&[2], &[2, 1]]));
         assert!(!is_undecided(&[&[2], &[1]]));

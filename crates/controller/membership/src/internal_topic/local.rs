@@ -52,7 +52,7 @@ pub async fn wait_for_records(positions: &[(Arc<Replica>, ReadPosition)], limit:
                 .is_ok_and(|view| view.high_watermark <= from.next && poll.watch(replica, &view, false))
     };
     if positions.iter().all(is_idle) {
-        poll.until(Instant::now() + limit).await;
+        poll.wait_until(Instant::now() + limit).await;
     }
 }
 

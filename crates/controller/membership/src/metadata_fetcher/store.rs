@@ -212,7 +212,7 @@ impl ObserverStore {
         let batches = batches.map_err(|why| RaftError::InvalidRecords { offset: id.end_offset, why })?;
         self.log.sync()?;
         self.since_snapshot = 0;
-        if !self.save(id, &checkpoint::assemble(quorum, batches, at, at))? {
+        if !self.write_snapshot_file(id, &checkpoint::assemble(quorum, batches, at, at))? {
             return Ok(());
         }
         self.log.advance_start(id.end_offset)?;
@@ -242,7 +242,7 @@ impl ObserverStore {
     }
 
     /// Writes a snapshot's file. Returns false on a full disk.
-    fn save(&self, id: SnapshotId, batches: &[Bytes]) -> Result<bool> {
+    fn write_snapshot_file(&self, id: SnapshotId, batches: &[Bytes]) -> Result<bool> {
         Ok(checkpoint::write_if_space(&self.dir, batches, || checkpoint::write(&self.dir, id, batches))?)
     }
 
@@ -271,7 +271,7 @@ impl ObserverStore {
             Err(e) => return Ok(Err(format!("The controller sent a snapshot that cannot be read: {e}"))),
         };
         // If the disk is too full for the file, the node fetches a snapshot again at its next startup.
-        self.save(id, &[snapshot_file])?;
+        self.write_snapshot_file(id, &[snapshot_file])?;
         self.log.reset(id.end_offset)?;
         self.applied = applied;
         self.snapshot = Some(id);

@@ -13,7 +13,7 @@ use ottla_report::network::NodeView;
 use ottla_types::{Clock as _, METADATA_TOPIC, Millis, NodeId};
 
 use super::NetworkWatch;
-use crate::controller::{ActiveController, registered};
+use crate::controller::{ActiveController, registered_endpoint};
 
 /// Maximum number of brokers that one node compares its clock with.
 const MAX_BROKERS: usize = 4;
@@ -53,7 +53,10 @@ impl NetworkWatch {
         }
         if nodes.is_empty() {
             for &id in image.controllers.keys() {
-                nodes.extend(registered(config, &image, id).map(|at| (id, (&*at.host, at.port))));
+                nodes.extend(
+                    registered_endpoint(config, &image, id)
+                        .map(|address| (id, (&*address.host, address.port))),
+                );
             }
         }
         nodes.remove(&config.node_id);
@@ -73,11 +76,12 @@ impl NetworkWatch {
         // If no other controller is known, use the active one. This happens before metadata version 3.7, in
         // which controllers do not register.
         let leader = controller.access().leader.borrow().clone();
-        if let Some(at) = leader
+        if let Some(address) = leader
             && nodes.is_empty()
         {
-            let id = PeerId::Controller(at.id);
-            nodes.push(Witness { id, peer: self.controllers.separate(Some(id), &at.host, at.port) });
+            let id = PeerId::Controller(address.id);
+            nodes
+                .push(Witness { id, peer: self.controllers.separate(Some(id), &address.host, address.port) });
         }
         if !config.is_broker {
             return nodes;
@@ -87,8 +91,8 @@ impl NetworkWatch {
         // Start with the next higher broker id and wrap around. Skip nodes that are already witnesses as
         // controllers.
         let ring = ids().filter(|id| *id > config.node_id).chain(ids().filter(|id| *id < config.node_id));
-        let new = ring.filter(|id| nodes.iter().all(|known| known.id.node() != *id));
-        let chosen: Vec<_> = new.take(MAX_BROKERS).collect();
+        let candidates = ring.filter(|id| nodes.iter().all(|known| known.id.node() != *id));
+        let chosen: Vec<_> = candidates.take(MAX_BROKERS).collect();
         self.brokers.retain(|id| chosen.contains(id));
         for id in chosen {
             let peer = self.brokers.to_broker(&image, id, &config.listeners.to_brokers);

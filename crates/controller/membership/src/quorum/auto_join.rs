@@ -67,8 +67,8 @@ async fn join(identity: Identity, quorum: Handle<Controller>, timing: JoinTiming
             continue;
         }
         let Some(leader) = view.voters.iter().find(|voter| Some(voter.id) == view.leader) else { continue };
-        let Some(at) = identity.choose(&leader.endpoints) else { continue };
-        let peer = connections.to((), PeerId::Controller(leader.id), &at.host, at.port);
+        let Some(endpoint) = identity.choose_endpoint(&leader.endpoints) else { continue };
+        let peer = connections.to((), PeerId::Controller(leader.id), &endpoint.host, endpoint.port);
         match request_to_join(&peer, &identity, timing.timeout_ms).await {
             Ok((ErrorCode::NONE, _)) => info!("The quorum's leader accepted this controller as a voter"),
             Ok((code, why)) => debug!("The quorum's leader refused to change the voters: {code} {why}"),
@@ -83,8 +83,11 @@ async fn request_to_join(
     identity: &Identity,
     timeout_ms: i32,
 ) -> Result<(ErrorCode, String), PeerError> {
-    let listener = |at: &ottla_raft::VoterEndpoint| {
-        Listener::default().with_name(wire(&at.name)).with_host(wire(&at.host)).with_port(at.port)
+    let listener = |endpoint: &ottla_raft::VoterEndpoint| {
+        Listener::default()
+            .with_name(wire(&endpoint.name))
+            .with_host(wire(&endpoint.host))
+            .with_port(endpoint.port)
     };
     let request = AddRaftVoterRequest::default()
         .with_cluster_id(Some(wire(&identity.cluster_id)))

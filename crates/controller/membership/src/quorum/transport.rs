@@ -112,7 +112,7 @@ impl Identity {
     }
 
     /// Returns the endpoint whose listener has the same name as this node's, or else the first endpoint.
-    pub(super) fn choose<'a>(&self, endpoints: &'a [VoterEndpoint]) -> Option<&'a VoterEndpoint> {
+    pub(super) fn choose_endpoint<'a>(&self, endpoints: &'a [VoterEndpoint]) -> Option<&'a VoterEndpoint> {
         let own = self.endpoints.first().map(|own| &own.name);
         endpoints.iter().find(|endpoint| Some(&endpoint.name) == own).or(endpoints.first())
     }
@@ -231,7 +231,7 @@ impl SenderState {
     /// Returns the connection to a member at its current address.
     fn peer(&self, to: u64, lane: Lane) -> Option<Peer> {
         let endpoints = self.endpoints.lock();
-        let at = self.identity.choose(endpoints.get(&to)?)?;
+        let at = self.identity.choose_endpoint(endpoints.get(&to)?)?;
         Some(self.connections.to((to, lane), PeerId::Controller(node_of(to)?), &at.host, at.port))
     }
 }

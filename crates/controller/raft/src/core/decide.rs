@@ -66,14 +66,14 @@ impl<M: StateMachine> Core<M> {
     ) -> Result<(), SubmitError> {
         let last = batches.len().saturating_sub(1);
         for (index, (count, data)) in batches.into_iter().enumerate() {
-            if let Err(error) = self.raw.propose(Vec::new(), data.into()) {
+            if let Err(error) = self.raw_node.propose(Vec::new(), data.into()) {
                 tracing::warn!("Dropped a decision that could not be proposed: {error}");
                 return Err(SubmitError::Lost);
             }
             // Decoding a batch yields a synthetic first record with the leader epoch and timestamp. The
             // leader applies the original records without decoding them, so it adds that record here to
             // arrive at the same state as the other members.
-            records.insert(0, (self.codec.stamp)(epoch_of(self.raw.raft.term), wall));
+            records.insert(0, (self.codec.stamp)(epoch_of(self.raw_node.raft.term), wall));
             if index < last {
                 // The range is inclusive because it covers the synthetic record too.
                 let records = records.drain(..=count).collect();

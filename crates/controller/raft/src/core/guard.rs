@@ -34,7 +34,7 @@ fn ensure(holds: bool, why: &str) -> ValidationResult {
 
 impl<M: StateMachine> Core<M> {
     /// Checks a message from another member. Returns the reason for rejecting it.
-    pub(super) fn check(&self, message: &Message) -> ValidationResult {
+    pub(super) fn check_message(&self, message: &Message) -> ValidationResult {
         let kind = MessageType::from_i32(message.msg_type).ok_or("unknown message type")?;
         ensure(message.to == self.raft_id, MISADDRESSED)?;
         ensure(message.from != self.raft_id && crate::node_of(message.from).is_some(), "invalid sender id")?;
@@ -46,7 +46,7 @@ impl<M: StateMachine> Core<M> {
             (message.term > 0 || is_rejoin) && message.term < i32::MAX.unsigned_abs().into(),
             "term is not a valid leader epoch",
         )?;
-        ensure(message.term <= self.raw.raft.term + MAX_TERM_AHEAD, "term is implausibly high")?;
+        ensure(message.term <= self.raw_node.raft.term + MAX_TERM_AHEAD, "term is implausibly high")?;
         let numbers =
             [message.index, message.commit, message.reject_hint, message.log_term, message.commit_term];
         ensure(numbers.iter().all(|number| *number < MAX_INDEX), "implausible log index")?;
@@ -71,8 +71,8 @@ impl<M: StateMachine> Core<M> {
                 ensure(message.context.len() == 8, "rejoin request or report without a nonce")
             }
             MessageType::MsgTimeoutNow => {
-                ensure(message.term >= self.raw.raft.term, "term is older than this member's")?;
-                ensure(message.from == self.raw.raft.leader_id, "sender is not the leader")
+                ensure(message.term >= self.raw_node.raft.term, "term is older than this member's")?;
+                ensure(message.from == self.raw_node.raft.leader_id, "sender is not the leader")
             }
             MessageType::MsgUnreachable => ensure(message.entries.is_empty(), "report with log entries"),
             _ => Err("message type is not valid between members".into()),
@@ -80,7 +80,7 @@ impl<M: StateMachine> Core<M> {
     }
 
     fn last_index(&self) -> u64 {
-        self.raw.raft.raft_log.last_index()
+        self.raw_node.raft.raft_log.last_index()
     }
 
     /// Checks entries from the leader. Each entry must continue the log and contain a valid batch, because a
@@ -88,16 +88,16 @@ impl<M: StateMachine> Core<M> {
     fn check_append(&self, message: &Message) -> ValidationResult {
         self.check_leader(message)?;
         // Term 0 stands for the position before the first entry, which cannot lie beyond this member's log.
-        let before_the_log = message.log_term == 0 && message.index > self.last_index();
-        ensure(!before_the_log && message.log_term <= message.term, "previous entry has no valid term")?;
-        let mut before = (message.index, message.log_term);
+        let lacks_previous_term = message.log_term == 0 && message.index > self.last_index();
+        ensure(!lacks_previous_term && message.log_term <= message.term, "previous entry has no valid term")?;
+        let mut previous = (message.index, message.log_term);
         for entry in &message.entries {
-            ensure(entry.index == before.0 + 1, "entry indexes are not consecutive")?;
+            ensure(entry.index == previous.0 + 1, "entry indexes are not consecutive")?;
             ensure(
-                entry.term >= before.1 && entry.term <= message.term && entry.term > 0,
+                entry.term >= previous.1 && entry.term <= message.term && entry.term > 0,
                 "entry with an invalid term",
             )?;
-            before = (entry.index, entry.term);
+            previous = (entry.index, entry.term);
             self.check_entry(entry)?;
         }
         Ok(())
@@ -105,7 +105,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Checks that the sender can be the leader of its term. A term has only one leader.
     fn check_leader(&self, message: &Message) -> ValidationResult {
-        let raft = &self.raw.raft;
+        let raft = &self.raw_node.raft;
         let rival =
             message.term == raft.term && raft.leader_id != raft::INVALID_ID && raft.leader_id != message.from;
         ensure(!rival, "another member is the leader of this term")
@@ -146,13 +146,14 @@ impl<M: StateMachine> Core<M> {
         };
         let id = read().map_err(|error| error.to_string())?;
         // Installing a snapshot with a newer raft index must not move the end of the metadata log backward.
-        let behind = metadata.index > self.raw.raft.raft_log.committed && id.end_offset < self.log.end();
-        ensure(id.end_offset >= 0 && !behind, "snapshot ends before this member's log")
+        let ends_before_log =
+            metadata.index > self.raw_node.raft.raft_log.committed && id.end_offset < self.log.end();
+        ensure(id.end_offset >= 0 && !ends_before_log, "snapshot ends before this member's log")
     }
 
     /// Checks a follower's response. A follower cannot have entries that this leader lacks.
     fn check_response(&self, message: &Message) -> ValidationResult {
-        if !self.leads() || message.term != self.raw.raft.term {
+        if !self.is_leader() || message.term != self.raw_node.raft.term {
             return Ok(());
         }
         let last = self.last_index();

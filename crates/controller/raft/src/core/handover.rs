@@ -20,8 +20,8 @@ const HANDOVER_INTERVAL_MS: i64 = 60_000;
 impl<M: StateMachine> Core<M> {
     /// Reports that an observer has asked this member for the metadata log, with or without success.
     pub fn record_observer_request(&mut self, observer: NodeId) {
-        let raft = &self.raw.raft;
-        if self.leads() {
+        let raft = &self.raw_node.raft;
+        if self.is_leader() {
             self.stranded.record_leader_contact(observer, self.timers.awake);
         } else if raft.leader_id != INVALID_ID {
             self.own_messages.push(Message {
@@ -37,9 +37,9 @@ impl<M: StateMachine> Core<M> {
 
     /// Records a follower's report about an observer.
     pub(super) fn record_observer_report(&mut self, report: &Message) {
-        if self.leads()
-            && report.term == self.raw.raft.term
-            && self.conf().voters.contains(&report.from)
+        if self.is_leader()
+            && report.term == self.raw_node.raft.term
+            && self.conf_state().voters.contains(&report.from)
             && let Ok(observer) = NodeId::try_from(report.index)
         {
             self.stranded.record_follower_contact(observer, report.from, self.timers.awake);
@@ -49,11 +49,11 @@ impl<M: StateMachine> Core<M> {
     /// Tells a follower to campaign immediately if most observers cannot reach this leader.
     pub(super) fn hand_over_if_stranded(&mut self) {
         let now = self.timers.awake;
-        let raft = &self.raw.raft;
+        let raft = &self.raw_node.raft;
         let is_caught_up = |id: &u64| {
             raft.prs().get(*id).is_some_and(|it| it.recent_active && it.matched == raft.raft_log.last_index())
         };
-        let voters = self.raw.store().conf_state().voters.iter().copied();
+        let voters = self.raw_node.store().conf_state().voters.iter().copied();
         let Some((to, observers)) = self.stranded.better_leader(voters.filter(is_caught_up), now) else {
             return;
         };
@@ -66,7 +66,7 @@ impl<M: StateMachine> Core<M> {
              controllers, but not this one. Check the network between them and this node",
             node_of(to).unwrap_or(-1)
         );
-        self.raw.raft.send_timeout_now(to);
+        self.raw_node.raft.send_timeout_now(to);
         self.forget_leader();
     }
 }

@@ -21,8 +21,8 @@ use crate::{RaftError, SubmitError, control, stranded::StrandedObservers};
 impl<M: StateMachine> Core<M> {
     /// Starts work as leader after a won election, and ends it after the leadership was lost.
     pub(super) fn update_leadership(&mut self, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
-        let term = self.raw.raft.term;
-        let leads = self.leads();
+        let term = self.raw_node.raft.term;
+        let leads = self.is_leader();
         if self.machine.is_active() && (!leads || self.opened_term != term) {
             tracing::info!(
                 "[RaftManager id={}] Resigned as leader of the metadata quorum",
@@ -51,10 +51,10 @@ impl<M: StateMachine> Core<M> {
     /// Its first decisions then share a disk write with the leader change record. A single voter always
     /// starts this way. Otherwise the machine starts when the leader change record is applied.
     fn open_term(&mut self, term: u64, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
-        let all_applied = self.raw.store().last_entry_index() == self.applied.0;
+        let all_applied = self.raw_node.store().last_entry_index() == self.applied.0;
         let first = self.log.end() == 0;
-        let batch = control::election(self.options.node_id, &self.quorum, first, ctx.wall);
-        if self.raw.propose(Vec::new(), batch.to_vec()).is_err() {
+        let batch = control::election(self.options.node_id, &self.membership, first, ctx.wall);
+        if self.raw_node.propose(Vec::new(), batch.to_vec()).is_err() {
             // Raft refuses proposals for now. The next round tries again.
             return Ok(());
         }
@@ -71,16 +71,19 @@ impl<M: StateMachine> Core<M> {
     /// Lets the machine accept commands. All records of earlier leaders are applied at this point.
     pub(super) fn activate(&mut self, now: ottla_types::Millis) {
         let id = self.options.node_id;
-        let term = self.raw.raft.term;
+        let term = self.raw_node.raft.term;
         tracing::info!("[RaftManager id={id}] Became leader of the metadata quorum in epoch {term}");
-        debug_assert!(self.leads() && !self.machine.is_active(), "only a leader starts to decide, and once");
+        debug_assert!(
+            self.is_leader() && !self.machine.is_active(),
+            "only a leader starts to decide, and once"
+        );
         self.machine.lead(now);
     }
 
     /// Makes this member a follower that knows no leader.
     pub(super) fn forget_leader(&mut self) {
-        let term = self.raw.raft.term;
-        self.raw.raft.become_follower(term, raft::INVALID_ID);
+        let term = self.raw_node.raft.term;
+        self.raw_node.raft.become_follower(term, raft::INVALID_ID);
     }
 
     /// Gives up the leadership if most voters or most observers cannot reach this member.
@@ -88,10 +91,10 @@ impl<M: StateMachine> Core<M> {
     /// raft-rs checks the voters too, but may take twice as long, and a deposed leader would keep responding
     /// to the brokers' heartbeats in the meantime.
     pub(super) fn resign_if_unreachable(&mut self) {
-        if !self.leads() || self.opened_term != self.raw.raft.term {
+        if !self.is_leader() || self.opened_term != self.raw_node.raft.term {
             return;
         }
-        let voters = &self.conf().voters;
+        let voters = &self.conf_state().voters;
         let limit_ms = self.timers.leader_timeout_ms();
         let contacts = voters.iter().filter(|id| **id != self.raft_id).filter_map(|id| self.contacts.get(id));
         let silent = contacts.filter(|contact| self.timers.awake.since(contact.at) > limit_ms).count();
@@ -119,24 +122,24 @@ impl<M: StateMachine> Core<M> {
     /// leader also keeps waiting as long as there is another voter that could take over.
     pub fn has_resigned(&self) -> bool {
         self.is_resigning
-            && match self.leads() {
+            && match self.is_leader() {
                 true => self.has_majority_applied_all() && self.successor().is_none(),
-                false => self.raw.store().last_entry_index() == self.applied.0,
+                false => self.raw_node.store().last_entry_index() == self.applied.0,
             }
     }
 
     /// True if most voters have told this leader that they know its last entry to be committed.
     fn has_majority_applied_all(&self) -> bool {
-        let raft = &self.raw.raft;
-        let voters = &self.conf().voters;
+        let raft = &self.raw_node.raft;
+        let voters = &self.conf_state().voters;
         let progress = voters.iter().filter_map(|id| raft.prs().get(*id));
         2 * progress.filter(|it| it.committed_index >= raft.raft_log.last_index()).count() > voters.len()
     }
 
     /// Returns the recently active voter with the longest log, other than this member.
     pub(super) fn successor(&self) -> Option<u64> {
-        let tracker = self.raw.raft.prs();
-        self.conf()
+        let tracker = self.raw_node.raft.prs();
+        self.conf_state()
             .voters
             .iter()
             .filter(|id| **id != self.raft_id)
@@ -148,10 +151,10 @@ impl<M: StateMachine> Core<M> {
 
     /// Transfers leadership to the voter with the longest log, unless a transfer is in progress.
     fn transfer_leadership(&mut self) {
-        if self.raw.raft.lead_transferee.is_none()
+        if self.raw_node.raft.lead_transferee.is_none()
             && let Some(to) = self.successor()
         {
-            self.raw.transfer_leader(to);
+            self.raw_node.transfer_leader(to);
         }
     }
 }

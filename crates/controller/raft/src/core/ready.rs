@@ -34,40 +34,46 @@ impl<M: StateMachine> Core<M> {
     /// Handles one `Ready` of raft-rs, in the order that raft-rs requires: messages that acknowledge entries
     /// or grant votes must not be sent before the write is synced.
     pub(super) fn handle_ready(&mut self, now: Millis, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
-        let mut ready = self.raw.ready();
+        let mut ready = self.raw_node.ready();
         // A leader may send these before its own write is synced.
         self.transmit(ready.take_messages(), out);
         if !ready.snapshot().is_empty() {
-            let hard_state = ready.hs().cloned().unwrap_or_else(|| self.raw.store().hard_state().clone());
+            let hard_state =
+                ready.hs().cloned().unwrap_or_else(|| self.raw_node.store().hard_state().clone());
             self.install_snapshot(ready.snapshot(), hard_state, out)?;
         }
         let committed = ready.take_committed_entries();
-        self.apply(committed, now, out)?;
+        self.apply_committed_entries(committed, now, out)?;
         let entries = ready.take_entries();
         debug_assert!(entries.iter().all(|it| it.index > self.applied.0), "no applied entry is replaced");
         let sync = ready.must_sync();
         let hard_state = ready.hs().cloned();
-        self.raw.mut_store().persist(entries, hard_state.as_ref(), sync)?;
+        self.raw_node.mut_store().persist(entries, hard_state.as_ref(), sync)?;
         self.transmit(ready.take_persisted_messages(), out);
-        let mut light = self.raw.advance(ready);
+        let mut light = self.raw_node.advance(ready);
         self.transmit(light.take_messages(), out);
         if let Some(commit) = light.commit_index() {
-            self.raw.mut_store().raise_commit_index(commit);
+            self.raw_node.mut_store().raise_commit_index(commit);
         }
         let committed = light.take_committed_entries();
-        self.apply(committed, now, out)?;
-        self.raw.advance_apply();
+        self.apply_committed_entries(committed, now, out)?;
+        self.raw_node.advance_apply();
         Ok(())
     }
 
     /// Applies committed entries to the machine, and appends their batches to the metadata log.
-    fn apply(&mut self, entries: Vec<Entry>, now: Millis, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
+    fn apply_committed_entries(
+        &mut self,
+        entries: Vec<Entry>,
+        now: Millis,
+        out: &mut Sink<'_, M>,
+    ) -> Result<(), RaftError> {
         let Some(last) = entries.last().map(|entry| (entry.index, entry.term)) else { return Ok(()) };
         debug_assert!(last.0 > self.applied.0, "no entry is applied twice");
-        debug_assert!(last.0 <= self.raw.raft.raft_log.committed, "only committed entries are applied");
+        debug_assert!(last.0 <= self.raw_node.raft.raft_log.committed, "only committed entries are applied");
         let mut stamped = Vec::new();
         let mut offset = self.log.end();
-        let mut opened = false;
+        let mut has_applied_own_term = false;
         let forced_snapshots = (self.codec.forced_snapshots)(self.machine.committed());
         for entry in &entries {
             if let Some(batch) = batch_of(entry)? {
@@ -77,10 +83,10 @@ impl<M: StateMachine> Core<M> {
                     self.machine.commit(&record);
                 }
                 if batch.header.is_control() {
-                    self.quorum.apply_batch(&batch).map_err(bad)?;
+                    self.membership.apply_batch(&batch).map_err(bad)?;
                     self.voter_changes.addresses_changed = true;
                 }
-                opened |= entry.term == self.opened_term;
+                has_applied_own_term |= entry.term == self.opened_term;
                 self.last_epoch = epoch;
                 self.last_timestamp = Millis(batch.header.max_timestamp);
                 self.snapshots.bytes += entry.data.len() as u64;
@@ -111,7 +117,8 @@ impl<M: StateMachine> Core<M> {
         }
         appended?;
         // This leader's leader change record is applied, and thus all records of earlier leaders are.
-        if opened && !self.machine.is_active() && self.raw.raft.state == StateRole::Leader {
+        if has_applied_own_term && !self.machine.is_active() && self.raw_node.raft.state == StateRole::Leader
+        {
             self.activate(now);
         }
         Ok(())
@@ -148,9 +155,9 @@ impl<M: StateMachine> Core<M> {
         // After a power failure, the end of the metadata log may be missing, so old entries are applied
         // again. The stored voters were synced and already include these changes. Applying an old change on
         // top of later ones could create a quorum that never existed, or remove the last voter.
-        if entry.index > self.raw.store().conf_index() {
-            let conf_state = self.raw.apply_conf_change(&conf_change(entry)?)?;
-            self.raw.mut_store().set_conf_state(conf_state, entry.index)?;
+        if entry.index > self.raw_node.store().conf_index() {
+            let conf_state = self.raw_node.apply_conf_change(&conf_change(entry)?)?;
+            self.raw_node.mut_store().set_conf_state(conf_state, entry.index)?;
         }
         self.voter_changes.addresses_changed = true;
         Ok(())
@@ -175,10 +182,14 @@ impl<M: StateMachine> Core<M> {
         let compaction_point =
             CompactionPoint { index: metadata.index, term: metadata.term, offset: id.end_offset };
         hard_state.commit = hard_state.commit.max(compaction_point.index);
-        self.raw.mut_store().install(compaction_point, metadata.get_conf_state().clone(), &hard_state)?;
+        self.raw_node.mut_store().install(
+            compaction_point,
+            metadata.get_conf_state().clone(),
+            &hard_state,
+        )?;
         self.log.reset(id.end_offset)?;
         self.machine.install(state);
-        self.quorum = quorum;
+        self.membership = quorum;
         self.applied = (compaction_point.index, compaction_point.term);
         self.last_epoch = id.epoch;
         self.end_offsets.clear();

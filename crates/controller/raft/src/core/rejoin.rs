@@ -107,7 +107,7 @@ impl<M: StateMachine> Core<M> {
     /// True if the message shows that this member has lost entries that it acknowledged. raft-rs would panic
     /// on such a message.
     fn proves_loss(&self, message: &Message) -> bool {
-        let raft = &self.raw.raft;
+        let raft = &self.raw_node.raft;
         message.msg_type() == MessageType::MsgHeartbeat
             && message.term >= raft.term
             && message.commit > raft.raft_log.last_index()
@@ -116,29 +116,29 @@ impl<M: StateMachine> Core<M> {
     /// Returns the end of raft's log. If that log is empty, the member reports the last term of its metadata
     /// log instead, so that voters with empty disks cannot start a new cluster next to the existing one.
     fn position(&self) -> Position {
-        let log = &self.raw.raft.raft_log;
+        let log = &self.raw_node.raft.raft_log;
         match log.last_index() {
-            0 => Position { term: self.raw.store().lost_term().unwrap_or(0), index: 0 },
+            0 => Position { term: self.raw_node.store().lost_term().unwrap_or(0), index: 0 },
             index => Position { term: log.last_term(), index },
         }
     }
 
     /// Returns the position that this member's log must reach; `None` while reports are missing.
     fn goal(&self) -> Option<Position> {
-        let goal = self.rejoining.as_ref()?.reports.goal(&self.conf().voters)?;
+        let goal = self.rejoining.as_ref()?.reports.goal(&self.conf_state().voters)?;
         Some(goal.max(self.position()))
     }
 
     /// Asks the voters and the leader for their reports. Warns if this member has waited for long.
     pub(super) fn ask_for_reports(&mut self, now: Millis) {
         let Some(rejoining) = &mut self.rejoining else { return };
-        let voters = &self.raw.store().conf_state().voters;
+        let voters = &self.raw_node.store().conf_state().voters;
         if now >= rejoining.next_warning {
             rejoining.next_warning = now.plus(WARNING_INTERVAL_MS);
-            warn_of_wait(&rejoining.reports.missing(voters), self.raw.store().lost_term());
+            warn_of_wait(&rejoining.reports.missing(voters), self.raw_node.store().lost_term());
         }
         let mut recipients = rejoining.reports.recipients(voters);
-        recipients.extend(Some(self.raw.raft.leader_id).filter(|id| *id != INVALID_ID));
+        recipients.extend(Some(self.raw_node.raft.leader_id).filter(|id| *id != INVALID_ID));
         self.own_messages.extend(recipients.into_iter().map(|to| Message {
             msg_type: MessageType::MsgReadIndex.into(),
             from: self.raft_id,
@@ -155,15 +155,15 @@ impl<M: StateMachine> Core<M> {
             msg_type: MessageType::MsgReadIndexResp.into(),
             from: self.raft_id,
             to: request.from,
-            term: self.raw.raft.term,
+            term: self.raw_node.raft.term,
             log_term,
             index,
             // `reject` means that the list of voters may be outdated. See `Report::is_final`.
-            reject: !self.leads() || self.raw.raft.has_pending_conf(),
+            reject: !self.is_leader() || self.raw_node.raft.has_pending_conf(),
             context: request.context,
             ..Message::default()
         };
-        report.mut_snapshot().mut_metadata().set_conf_state(self.conf().clone());
+        report.mut_snapshot().mut_metadata().set_conf_state(self.conf_state().clone());
         self.own_messages.push(report);
     }
 
@@ -173,7 +173,7 @@ impl<M: StateMachine> Core<M> {
         let Some(rejoining) = self.rejoining.as_mut().filter(|own| message.context == own.nonce) else {
             return;
         };
-        let raft = &mut self.raw.raft;
+        let raft = &mut self.raw_node.raft;
         let report = Report {
             position: Position { term: message.log_term, index: message.index },
             voters: message.get_snapshot().get_metadata().get_conf_state().voters.clone(),
@@ -196,15 +196,15 @@ impl<M: StateMachine> Core<M> {
 
     /// Completes the rejoin once the log has reached the goal. Raft's entries and vote must be on disk.
     pub(super) fn update_rejoining(&mut self) -> Result<(), RaftError> {
-        let log = &self.raw.raft.raft_log;
+        let log = &self.raw_node.raft.raft_log;
         let own = Position { term: log.last_term(), index: log.last_index() };
         // Entries that are committed but not applied may change the voters.
         if log.applied < log.committed || self.goal().is_none_or(|goal| own < goal) {
             return Ok(());
         }
-        self.raw.mut_store().set_rejoining(false)?;
+        self.raw_node.mut_store().set_rejoining(false)?;
         self.rejoining = None;
-        self.raw.raft.election_elapsed = 0;
+        self.raw_node.raft.election_elapsed = 0;
         tracing::info!(
             "[RaftManager id={}] This controller has caught up with the other voters",
             self.options.node_id
@@ -215,11 +215,11 @@ impl<M: StateMachine> Core<M> {
     /// Handles a response from a rejoining member. The leader sends it entries, but keeps its matched index
     /// at 0, so that it does not count toward commits. Returns the response if raft-rs may see it.
     fn handle_uncounted_response(&mut self, response: Message) -> Option<Message> {
-        if !self.leads() || response.term != self.raw.raft.term {
+        if !self.is_leader() || response.term != self.raw_node.raft.term {
             return Some(response);
         }
-        let last = self.raw.raft.raft_log.last_index();
-        let progress = self.raw.raft.mut_prs().get_mut(response.from)?;
+        let last = self.raw_node.raft.raft_log.last_index();
+        let progress = self.raw_node.raft.mut_prs().get_mut(response.from)?;
         if progress.matched > 0 {
             // The member has lost entries. Without this reset, raft-rs would never send them again.
             progress.matched = 0;
@@ -229,7 +229,7 @@ impl<M: StateMachine> Core<M> {
         if response.reject {
             // The member may have rejected the cached snapshot because it is older than the member's metadata
             // log. Drop that snapshot, so that the next one is built from the current state.
-            self.raw.mut_store().drop_snapshot();
+            self.raw_node.mut_store().drop_snapshot();
             return Some(response);
         }
         if response.msg_type() == MessageType::MsgHeartbeatResponse {
@@ -241,7 +241,7 @@ impl<M: StateMachine> Core<M> {
         if response.index >= progress.next_idx {
             progress.become_probe();
             progress.next_idx = response.index + 1;
-            self.raw.raft.send_append(response.from);
+            self.raw_node.raft.send_append(response.from);
         } else if progress.state == ProgressState::Probe {
             progress.resume();
         }

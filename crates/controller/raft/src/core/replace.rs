@@ -28,25 +28,26 @@ impl<M: StateMachine> Core<M> {
     /// Proposes the next step of a replacement. Returns true if one is due. A failed proposal is repeated in
     /// the next round.
     pub(super) fn replace_voter(&mut self, ctx: &Ctx<'_>) -> bool {
-        for at in 0..self.quorum.voters.len() {
-            let voter = &self.quorum.voters[at];
-            let old = self.raft_id_of(voter.id, voter.directory_id);
-            if old == self.raft_id {
+        for index in 0..self.membership.voters.len() {
+            let voter = &self.membership.voters[index];
+            let old_raft_id = self.raft_id_of(voter.id, voter.directory_id);
+            if old_raft_id == self.raft_id {
                 continue;
             }
             // The voters record names a learner, so only its promotion remains.
-            if self.conf().learners.contains(&old) && self.has_caught_up(old) {
-                let _ = self.propose_member(ConfChangeType::AddNode, old, None);
+            if self.conf_state().learners.contains(&old_raft_id) && self.has_caught_up(old_raft_id) {
+                let _ = self.propose_member(ConfChangeType::AddNode, old_raft_id, None);
                 return true;
             }
-            let Some((new, successor)) = self.successor_of(voter, old) else { continue };
+            let Some((new_raft_id, successor)) = self.successor_of(voter, old_raft_id) else { continue };
             let id = voter.id;
             let directory = show_id(successor.directory_id);
-            let mut voters = self.quorum.voters.clone();
-            voters[at] = successor;
+            let mut voters = self.membership.voters.clone();
+            voters[index] = successor;
             // A former static voter keeps its raft id. Only its directory changes.
-            let kind = if new == old { ConfChangeType::AddNode } else { ConfChangeType::RemoveNode };
-            if self.propose_member(kind, old, Some(control::voters(&voters, ctx.wall))).is_ok() {
+            let kind =
+                if new_raft_id == old_raft_id { ConfChangeType::AddNode } else { ConfChangeType::RemoveNode };
+            if self.propose_member(kind, old_raft_id, Some(control::voters(&voters, ctx.wall))).is_ok() {
                 tracing::info!("Replacing voter {id}: the node has returned with directory id {directory}");
             }
             return true;
@@ -54,25 +55,30 @@ impl<M: StateMachine> Core<M> {
         false
     }
 
-    /// Returns the member that replaces a voter, with its raft id. `old` is the voter's raft id.
-    fn successor_of(&self, voter: &Voter, old: u64) -> Option<(u64, Voter)> {
+    /// Returns the member that replaces a voter, with its raft id. `old_raft_id` is the voter's raft id.
+    fn successor_of(&self, voter: &Voter, old_raft_id: u64) -> Option<(u64, Voter)> {
         let timeout_ms = (SILENT_TIMEOUTS * self.options.election_ms).max(self.timers.fetch_timeout_ms);
-        let is_gone =
-            self.contacts.get(&old).is_none_or(|contact| self.timers.awake.since(contact.at) > timeout_ms);
-        let learners = self.conf().learners.iter().filter(|id| is_gone && node_of(**id) == Some(voter.id));
+        let is_gone = self
+            .contacts
+            .get(&old_raft_id)
+            .is_none_or(|contact| self.timers.awake.since(contact.at) > timeout_ms);
+        let learners =
+            self.conf_state().learners.iter().filter(|id| is_gone && node_of(**id) == Some(voter.id));
         // The candidates are the node's learners, if the voter has gone silent, and then the voter's own raft
         // id, which a former static voter keeps with a new directory.
-        learners.chain([&old]).find_map(|new| {
-            let peer = self.voter_changes.peer(*new)?;
-            let differs = *new != old || peer.directory_id != voter.directory_id;
+        learners.chain([&old_raft_id]).find_map(|new_raft_id| {
+            let peer = self.voter_changes.peer(*new_raft_id)?;
+            let differs = *new_raft_id != old_raft_id || peer.directory_id != voter.directory_id;
             // A directory that was replaced earlier is accepted only at the voter's current address, where it
             // means that the operator has put the old disk back.
             let is_outdated =
-                self.quorum.replaced.contains(&peer.directory_id) && peer.endpoints != voter.endpoints;
-            (differs && !is_outdated && !peer.endpoints.is_empty() && self.has_caught_up(*new)).then(|| {
-                let endpoints = peer.endpoints.clone();
-                (*new, Voter { id: voter.id, directory_id: peer.directory_id, endpoints })
-            })
+                self.membership.replaced.contains(&peer.directory_id) && peer.endpoints != voter.endpoints;
+            (differs && !is_outdated && !peer.endpoints.is_empty() && self.has_caught_up(*new_raft_id)).then(
+                || {
+                    let endpoints = peer.endpoints.clone();
+                    (*new_raft_id, Voter { id: voter.id, directory_id: peer.directory_id, endpoints })
+                },
+            )
         })
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct SnapshotState {
     /// Time when this process last wrote a snapshot, or when it started.
     since: Millis,
     /// Index of the snapshot that is kept in memory for followers.
-    offered: u64,
+    offered_index: u64,
     requested: bool,
     /// True if the last snapshot did not fit on the disk.
     was_skipped: bool,
@@ -41,7 +41,7 @@ pub(super) struct SnapshotState {
 
 impl SnapshotState {
     pub(super) fn new(newest: Option<SnapshotId>, bytes: u64, now: Millis) -> Self {
-        Self { newest, bytes, since: now, offered: 0, requested: false, was_skipped: false }
+        Self { newest, bytes, since: now, offered_index: 0, requested: false, was_skipped: false }
     }
 
     pub(super) fn record_install(&mut self, id: SnapshotId) {
@@ -64,7 +64,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Writes a snapshot if one is due or a follower needs it, and trims both logs.
     pub(super) fn maintain_logs(&mut self, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
-        if self.raw.store().take_snapshot_request() {
+        if self.raw_node.store().take_snapshot_request() {
             self.offer_snapshot(ctx)?;
         }
         let due = self.snapshot_due().is_some_and(|at| at <= ctx.now);
@@ -80,20 +80,20 @@ impl<M: StateMachine> Core<M> {
             // After raft's log is compacted, the metadata log has the only copy of the removed entries, so it
             // must be synced first.
             self.log.sync()?;
-            self.raw.mut_store().compact(compaction_point)?;
+            self.raw_node.mut_store().compact(compaction_point)?;
         }
         // Free the snapshot for followers once it is more than `max_entries` entries old.
-        if self.raw.store().has_snapshot()
-            && self.applied.0 > self.snapshots.offered + self.options.max_entries
+        if self.raw_node.store().has_snapshot()
+            && self.applied.0 > self.snapshots.offered_index + self.options.max_entries
         {
-            self.raw.mut_store().drop_snapshot();
+            self.raw_node.mut_store().drop_snapshot();
         }
         Ok(())
     }
 
     /// Keeps a snapshot in memory for followers that lag too far. Raft sends it on its next attempt.
     fn offer_snapshot(&mut self, ctx: &Ctx<'_>) -> Result<(), RaftError> {
-        if self.raw.store().conf_index() > self.applied.0 {
+        if self.raw_node.store().conf_index() > self.applied.0 {
             // The recorded voters are newer than the applied state. Raft asks for the snapshot again.
             return Ok(());
         }
@@ -101,9 +101,9 @@ impl<M: StateMachine> Core<M> {
         let mut snapshot = Snapshot { data: frame_snapshot(id, &batches), ..Snapshot::default() };
         let metadata = snapshot.mut_metadata();
         (metadata.index, metadata.term) = self.applied;
-        metadata.set_conf_state(self.raw.store().conf_state().clone());
-        self.snapshots.offered = self.applied.0;
-        self.raw.mut_store().offer_snapshot(snapshot);
+        metadata.set_conf_state(self.raw_node.store().conf_state().clone());
+        self.snapshots.offered_index = self.applied.0;
+        self.raw_node.mut_store().offer_snapshot(snapshot);
         Ok(())
     }
 
@@ -117,7 +117,7 @@ impl<M: StateMachine> Core<M> {
                 .map_err(|why| RaftError::InvalidRecords { offset: id.end_offset, why })?;
         }
         let batches = batches.into_iter().map(|(_, batch)| batch);
-        Ok((id, checkpoint::assemble(&self.quorum, batches, self.last_timestamp, at)))
+        Ok((id, checkpoint::assemble(&self.membership, batches, self.last_timestamp, at)))
     }
 
     /// Writes a checkpoint file, unless the newest one covers the whole log already.

@@ -95,12 +95,12 @@ impl<M: StateMachine> Core<M> {
     /// Schedules the next round for the next tick. A member without ticks instead wakes once ahead of the
     /// machine's deadline, so that it notices a pause of the process before that deadline expires.
     pub(super) fn set_alarm(&mut self, now: Millis) {
-        let before = |deadline: Millis| {
+        let wake_time_for = |deadline: Millis| {
             let early = deadline.plus(-self.timers.fetch_timeout_ms);
             if early > now { early } else { deadline.max(now) }
         };
         self.timers.alarm = if self.needs_no_ticks() {
-            self.machine.deadline().map(before)
+            self.machine.deadline().map(wake_time_for)
         } else {
             Some(self.timers.next_tick)
         };
@@ -116,16 +116,16 @@ impl<M: StateMachine> Core<M> {
         let Timers { tick_ms, .. } = self.timers;
         // While this thread did not run, it could not read messages either. Counting that time as silence of
         // the leader would make every voter campaign after a pause of the whole machine.
-        let lost = ctx.now.since(self.timers.next_tick) - MAX_CATCH_UP_TICKS * tick_ms;
-        self.timers.next_tick = self.timers.next_tick.plus(lost.max(0));
+        let skipped_ms = ctx.now.since(self.timers.next_tick) - MAX_CATCH_UP_TICKS * tick_ms;
+        self.timers.next_tick = self.timers.next_tick.plus(skipped_ms.max(0));
         while ctx.now >= self.timers.next_tick {
             self.timers.next_tick = self.timers.next_tick.plus(tick_ms);
             self.timers.awake = self.timers.awake.plus(tick_ms);
             if self.is_rejoining() {
                 // Only count the tick, because passing it to raft-rs could start an election.
-                self.raw.raft.election_elapsed += 1;
+                self.raw_node.raft.election_elapsed += 1;
                 self.ask_for_reports(ctx.now);
-            } else if !self.is_resigning || self.leads() {
+            } else if !self.is_resigning || self.is_leader() {
                 self.tick_raft(ctx);
             }
         }
@@ -138,13 +138,13 @@ impl<M: StateMachine> Core<M> {
     fn tick_raft(&mut self, ctx: &mut Ctx<'_>) {
         self.resign_if_unreachable();
         self.reseed_jitter(ctx);
-        let raft = &mut self.raw.raft;
+        let raft = &mut self.raw_node.raft;
         if raft.leader_id == raft::INVALID_ID {
             // raft-rs has only one election timeout. Without a leader, skip all but its last ticks, so that
             // the shorter timeout applies.
             raft.election_elapsed = raft.election_elapsed.max(self.timers.leader_ticks - ELECTION_TICKS);
         }
-        self.raw.tick();
+        self.raw_node.tick();
     }
 
     /// Tells the machine if this thread was stalled. After a long pause, a leader resigns, because the other
@@ -154,7 +154,7 @@ impl<M: StateMachine> Core<M> {
         if late > self.options.election_ms {
             self.machine.on_paused(now, late);
         }
-        if late > self.timers.fetch_timeout_ms && self.leads() && !self.is_sole_voter() {
+        if late > self.timers.fetch_timeout_ms && self.is_leader() && !self.is_sole_voter() {
             tracing::info!(
                 "[RaftManager id={}] Resigning as leader: the quorum's thread was stalled for {late} ms. \
                  The process was paused, or the disk of the metadata log was slow",
@@ -165,7 +165,7 @@ impl<M: StateMachine> Core<M> {
     }
 
     fn may_campaign(&self) -> bool {
-        self.raw.raft.promotable() && !self.is_rejoining()
+        self.raw_node.raft.promotable() && !self.is_rejoining()
     }
 
     /// Forgets a leader that has been silent for the fetch timeout. This applies only to members that cannot
@@ -175,7 +175,7 @@ impl<M: StateMachine> Core<M> {
     /// itself only while it knows no leader.
     fn forget_silent_leader(&mut self) {
         let may_campaign = self.may_campaign();
-        let raft = &self.raw.raft;
+        let raft = &self.raw_node.raft;
         let silent = raft.election_elapsed > self.timers.leader_ticks + ELECTION_TICKS;
         if may_campaign || raft.leader_id == raft::INVALID_ID || !silent {
             return;
@@ -193,20 +193,20 @@ impl<M: StateMachine> Core<M> {
     ///
     /// The number of draws must not depend on raft-rs. Otherwise a simulation could not be replayed.
     pub(super) fn reseed_jitter(&mut self, ctx: &mut Ctx<'_>) {
-        let term_and_role = (self.raw.raft.term, self.raw.raft.state);
+        let term_and_role = (self.raw_node.raft.term, self.raw_node.raft.state);
         if self.timers.drawn_for != Some(term_and_role) {
             let jitter = usize::try_from((ctx.rng)() % ELECTION_TICKS as u64).expect("a few ticks");
             self.timers.election_timeout = self.timers.leader_ticks + jitter;
             self.timers.drawn_for = Some(term_and_role);
         }
-        self.raw.raft.set_randomized_election_timeout(self.timers.election_timeout);
+        self.raw_node.raft.set_randomized_election_timeout(self.timers.election_timeout);
     }
 
     /// Reports that a node's process has probably exited. If that node was the leader, this member forgets
     /// it, and a voter also starts a pre-vote shortly. A false alarm is harmless, because voters that still
     /// hear from the leader reject the pre-vote.
     pub fn node_lost(&mut self, node: NodeId, ctx: &mut Ctx<'_>) {
-        if self.leads() || self.leader() != Some(node) || self.is_resigning {
+        if self.is_leader() || self.leader() != Some(node) || self.is_resigning {
             return;
         }
         tracing::info!(
@@ -233,25 +233,25 @@ impl<M: StateMachine> Core<M> {
     /// After a power failure, raft-rs refuses the first campaign while a committed membership change has not
     /// been applied yet, and nothing else would start a second one.
     pub(super) fn campaign_alone(&mut self) -> Result<bool, RaftError> {
-        let log = &self.raw.raft.raft_log;
-        if self.leads() || self.is_resigning || !self.is_sole_voter() || log.applied < log.committed {
+        let log = &self.raw_node.raft.raft_log;
+        if self.is_leader() || self.is_resigning || !self.is_sole_voter() || log.applied < log.committed {
             return Ok(false);
         }
-        self.raw.campaign()?;
-        Ok(self.leads())
+        self.raw_node.campaign()?;
+        Ok(self.is_leader())
     }
 
     /// Campaigns early after the leader was lost. Stops once a leader is known.
     fn campaign_early(&mut self, ctx: &mut Ctx<'_>) {
         let Some((at, tries)) = self.timers.early_campaign else { return };
-        if self.raw.raft.leader_id != raft::INVALID_ID || self.is_resigning || self.is_rejoining() {
+        if self.raw_node.raft.leader_id != raft::INVALID_ID || self.is_resigning || self.is_rejoining() {
             self.timers.early_campaign = None;
             return;
         }
         if ctx.now < at {
             return;
         }
-        if let Err(error) = self.raw.campaign() {
+        if let Err(error) = self.raw_node.campaign() {
             tracing::debug!("raft-rs rejected an early campaign: {error}");
         }
         let wait =

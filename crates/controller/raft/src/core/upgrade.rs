@@ -28,7 +28,7 @@ impl<M: StateMachine> Core<M> {
         validate_only: bool,
         ctx: &Ctx<'_>,
     ) -> Result<Option<Stage>, ApiError> {
-        let current = self.quorum.kraft_version;
+        let current = self.membership.kraft_version;
         if version == current {
             return Ok(None);
         }
@@ -43,7 +43,7 @@ impl<M: StateMachine> Core<M> {
             return Ok(None);
         }
         let batch = control::upgrade(version, &voters, ctx.wall);
-        if self.raw.propose(Vec::new(), batch.to_vec()).is_err() {
+        if self.raw_node.propose(Vec::new(), batch.to_vec()).is_err() {
             return refused(ErrorCode::NOT_LEADER_OR_FOLLOWER, "This node is transferring its leadership");
         }
         self.record_proposal(Some(batch)).map(Some)
@@ -51,8 +51,8 @@ impl<M: StateMachine> Core<M> {
 
     /// Returns the static voters with the directory ids that they reported.
     fn voters_with_directories(&self, version: i16) -> Result<Vec<Voter>, ApiError> {
-        let mut voters = Vec::with_capacity(self.quorum.voters.len());
-        for voter in &self.quorum.voters {
+        let mut voters = Vec::with_capacity(self.membership.voters.len());
+        for voter in &self.membership.voters {
             let Some(named) = self.voter_with_directory(voter) else {
                 // The leader has not heard from this voter, so it does not know what the voter supports.
                 return refused(
@@ -91,13 +91,13 @@ impl<M: StateMachine> Core<M> {
 
     /// Returns the raft id of a node with this directory.
     pub(super) fn raft_id_of(&self, id: NodeId, directory: Uuid) -> u64 {
-        member_raft_id(self.conf(), id, directory, self.plain_owner(id))
+        member_raft_id(self.conf_state(), id, directory, self.plain_owner(id))
     }
 
     /// Returns the directory of the member that has the plain raft id of a node ([`raft_id`] without a
     /// directory). `None` if the directory does not matter, because the voters are static.
     fn plain_owner(&self, id: NodeId) -> Option<Uuid> {
-        if self.quorum.kraft_version == 0 {
+        if self.membership.kraft_version == 0 {
             // Static voters have only plain raft ids.
             return None;
         }
@@ -105,8 +105,8 @@ impl<M: StateMachine> Core<M> {
         if plain == self.raft_id {
             return Some(self.options.directory_id);
         }
-        let votes = self.conf().voters.contains(&plain);
-        let voter = if votes { self.quorum.voter(id).map(|voter| voter.directory_id) } else { None };
+        let is_voter = self.conf_state().voters.contains(&plain);
+        let voter = if is_voter { self.membership.voter(id).map(|voter| voter.directory_id) } else { None };
         // A former voter that the leader has not heard from gets the nil directory, so that a node with the
         // same id and a known directory counts as a different member.
         voter.or_else(|| Some(self.voter_changes.peer(plain).map_or(Uuid::nil(), |peer| peer.directory_id)))

@@ -63,30 +63,32 @@ impl<M: StateMachine> Core<M> {
     /// Returns this member's view of the quorum. A follower does not know the progress of the other voters.
     pub fn quorum(&self, wall: Millis) -> QuorumView {
         let mut voters: Vec<_> = self
-            .quorum
+            .membership
             .voters
             .iter()
             .map(|voter| {
                 let raft_id = self.raft_id_of(voter.id, voter.directory_id);
                 let endpoints = voter.endpoints.clone();
-                ReplicaView { endpoints, ..self.replica(raft_id, voter.id, voter.directory_id, wall) }
+                ReplicaView { endpoints, ..self.replica_view(raft_id, voter.id, voter.directory_id, wall) }
             })
             .collect();
         voters.sort_by_key(|voter| voter.id);
         // A learner that never sent a message to this leader may be gone for good. Kafka does not list such
         // learners either.
-        let heard = |raft_id: &u64| self.contacts.get(raft_id).is_some_and(|contact| contact.wall.is_some());
-        let listed = |raft_id: &&u64| **raft_id == self.raft_id || (self.leads() && heard(raft_id));
-        let learners = self.conf().learners.iter().filter(listed);
+        let has_sent_message =
+            |raft_id: &u64| self.contacts.get(raft_id).is_some_and(|contact| contact.wall.is_some());
+        let is_listed =
+            |raft_id: &&u64| **raft_id == self.raft_id || (self.is_leader() && has_sent_message(raft_id));
+        let learners = self.conf_state().learners.iter().filter(is_listed);
         let observers = learners.filter_map(|raft_id| {
             let directory = self.voter_changes.peer(*raft_id).map_or(Uuid::nil(), |peer| peer.directory_id);
-            Some(self.replica(*raft_id, node_of(*raft_id)?, directory, wall))
+            Some(self.replica_view(*raft_id, node_of(*raft_id)?, directory, wall))
         });
         QuorumView {
             leader: self.leader(),
-            epoch: epoch_of(self.raw.raft.term),
+            epoch: epoch_of(self.raw_node.raft.term),
             high_watermark: self.log.end(),
-            kraft_version: self.quorum.kraft_version,
+            kraft_version: self.membership.kraft_version,
             voters,
             observers: observers.collect(),
         }
@@ -98,13 +100,14 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// Returns the state of one replica. Only the leader knows the progress of the others.
-    fn replica(&self, raft_id: u64, id: NodeId, directory_id: Uuid, wall: Millis) -> ReplicaView {
+    fn replica_view(&self, raft_id: u64, id: NodeId, directory_id: Uuid, wall: Millis) -> ReplicaView {
         let (log_end, fetched, caught_up) = if raft_id == self.raft_id {
             (self.log.end(), Some(wall), Some(wall))
-        } else if self.leads() {
-            let matched = self.raw.raft.prs().get(raft_id).map_or(0, |progress| progress.matched);
+        } else if self.is_leader() {
+            let matched = self.raw_node.raft.prs().get(raft_id).map_or(0, |progress| progress.matched);
             let contact = self.contacts.get(&raft_id);
-            let end = contact.and_then(|contact| contact.wall).map_or(-1, |_| self.end_of(matched));
+            let end =
+                contact.and_then(|contact| contact.wall).map_or(-1, |_| self.end_offset_after_entry(matched));
             (end, contact.and_then(|contact| contact.wall), contact.and_then(|contact| contact.caught_up))
         } else {
             (-1, None, None)
@@ -121,32 +124,32 @@ impl<M: StateMachine> Core<M> {
 
     /// Returns the end of the metadata log after the entry with this raft index. Old entries are not
     /// remembered; for these, returns the offset at which raft's log begins.
-    fn end_of(&self, index: u64) -> Offset {
+    fn end_offset_after_entry(&self, index: u64) -> Offset {
         if index >= self.applied.0 {
             return self.log.end();
         }
         let at = self.end_offsets.partition_point(|(known, _)| *known <= index);
         match at.checked_sub(1).and_then(|at| self.end_offsets.get(at)) {
             Some((_, end)) => *end,
-            None => self.raw.store().compaction_point().offset.min(self.log.end()),
+            None => self.raw_node.store().compaction_point().offset.min(self.log.end()),
         }
     }
 
     /// Resets the contact times of all members when this member becomes leader.
     pub(super) fn reset_contacts(&mut self) {
         self.contacts.clear();
-        let conf = self.raw.store().conf_state();
+        let conf = self.raw_node.store().conf_state();
         let contact = Contact { at: self.timers.awake, wall: None, caught_up: None };
         self.contacts.extend(conf.voters.iter().chain(&conf.learners).map(|raft_id| (*raft_id, contact)));
     }
 
     /// Records a message from a member. Only the leader needs the times.
     pub(super) fn record_contact(&mut self, from: u64, ctx: &Ctx<'_>) {
-        if !self.leads() {
+        if !self.is_leader() {
             return;
         }
-        let Some(progress) = self.raw.raft.prs().get(from) else { return };
-        let caught_up = progress.matched >= self.raw.raft.raft_log.last_index();
+        let Some(progress) = self.raw_node.raft.prs().get(from) else { return };
+        let caught_up = progress.matched >= self.raw_node.raft.raft_log.last_index();
         let contact = self.contacts.entry(from).or_insert(Contact {
             at: self.timers.awake,
             wall: None,

@@ -158,7 +158,7 @@ impl<M: StateMachine> Core<M> {
                 "Request timed out waiting for leader to handle previous voter change request",
             );
         }
-        if self.raw.raft.has_pending_conf() {
+        if self.raw_node.raft.has_pending_conf() {
             return refused(
                 ErrorCode::REQUEST_TIMED_OUT,
                 "Request timed out waiting for leader to establish HWM and fence previous voter changes",
@@ -188,7 +188,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Refuses changes of static voters: `kraft.version` must be 1 first.
     fn check_dynamic_quorum(&self, doing: &str) -> Result<(), ApiError> {
-        if self.quorum.kraft_version > 0 {
+        if self.membership.kraft_version > 0 {
             return Ok(());
         }
         refused(
@@ -200,9 +200,13 @@ impl<M: StateMachine> Core<M> {
     /// Starts adding a voter. It first has to catch up as a learner.
     fn begin_add(&mut self, voter: &Voter) -> Result<Stage, ApiError> {
         self.check_dynamic_quorum("adding")?;
-        if self.quorum.voter(voter.id).is_some() {
-            let keys: Vec<_> =
-                self.quorum.voters.iter().map(|voter| replica_key(voter.id, voter.directory_id)).collect();
+        if self.membership.voter(voter.id).is_some() {
+            let keys: Vec<_> = self
+                .membership
+                .voters
+                .iter()
+                .map(|voter| replica_key(voter.id, voter.directory_id))
+                .collect();
             return refused(
                 ErrorCode::DUPLICATE_VOTER,
                 format!(
@@ -221,13 +225,17 @@ impl<M: StateMachine> Core<M> {
     /// Starts removing a voter, which becomes a learner. The last voter cannot be removed.
     fn begin_remove(&mut self, id: NodeId, directory: Uuid, ctx: &Ctx<'_>) -> Result<Stage, ApiError> {
         self.check_dynamic_quorum("removing")?;
-        let is_voter = self.quorum.voter(id).is_some_and(|voter| voter.directory_id == directory);
+        let is_voter = self.membership.voter(id).is_some_and(|voter| voter.directory_id == directory);
         let raft_id = self.raft_id_of(id, directory);
         // While a voter with a new disk is being replaced, the voters record lists a member that cannot vote
         // yet. The last condition therefore checks raft's own list for the last real voter.
-        if !is_voter || self.quorum.voters.len() < 2 || self.conf().voters == [raft_id] {
-            let keys: Vec<_> =
-                self.quorum.voters.iter().map(|voter| replica_key(voter.id, voter.directory_id)).collect();
+        if !is_voter || self.membership.voters.len() < 2 || self.conf_state().voters == [raft_id] {
+            let keys: Vec<_> = self
+                .membership
+                .voters
+                .iter()
+                .map(|voter| replica_key(voter.id, voter.directory_id))
+                .collect();
             return refused(
                 ErrorCode::VOTER_NOT_FOUND,
                 format!(
@@ -237,8 +245,13 @@ impl<M: StateMachine> Core<M> {
                 ),
             );
         }
-        let left: Vec<Voter> = self.quorum.voters.iter().filter(|voter| voter.id != id).cloned().collect();
-        self.propose_member(ConfChangeType::AddLearnerNode, raft_id, Some(control::voters(&left, ctx.wall)))
+        let remaining_voters: Vec<Voter> =
+            self.membership.voters.iter().filter(|voter| voter.id != id).cloned().collect();
+        self.propose_member(
+            ConfChangeType::AddLearnerNode,
+            raft_id,
+            Some(control::voters(&remaining_voters, ctx.wall)),
+        )
     }
 
     /// Changes a voter's endpoints. Returns `None` if there is nothing to log, as for static voters, which
@@ -251,10 +264,11 @@ impl<M: StateMachine> Core<M> {
             );
         }
         let is_updated_voter = |voter: &Voter| {
-            let same = self.quorum.kraft_version == 0 || voter.directory_id == update.directory_id;
-            voter.id == update.id && same
+            let has_same_directory =
+                self.membership.kraft_version == 0 || voter.directory_id == update.directory_id;
+            voter.id == update.id && has_same_directory
         };
-        let Some(at) = self.quorum.voters.iter().position(is_updated_voter) else {
+        let Some(index) = self.membership.voters.iter().position(is_updated_voter) else {
             return refused(
                 ErrorCode::VOTER_NOT_FOUND,
                 format!(
@@ -263,18 +277,18 @@ impl<M: StateMachine> Core<M> {
                 ),
             );
         };
-        if self.quorum.voters[at].endpoints == update.endpoints {
+        if self.membership.voters[index].endpoints == update.endpoints {
             return Ok(None);
         }
-        let mut voters = self.quorum.voters.clone();
-        voters[at].endpoints.clone_from(&update.endpoints);
-        if self.quorum.kraft_version == 0 {
-            self.quorum.voters = voters;
+        let mut voters = self.membership.voters.clone();
+        voters[index].endpoints.clone_from(&update.endpoints);
+        if self.membership.kraft_version == 0 {
+            self.membership.voters = voters;
             self.voter_changes.addresses_changed = true;
             return Ok(None);
         }
         let batch = control::voters(&voters, ctx.wall);
-        if self.raw.propose(Vec::new(), batch.to_vec()).is_err() {
+        if self.raw_node.propose(Vec::new(), batch.to_vec()).is_err() {
             return refused(ErrorCode::NOT_LEADER_OR_FOLLOWER, "This node is transferring its leadership");
         }
         self.record_proposal(Some(batch)).map(Some)
@@ -295,7 +309,9 @@ impl<M: StateMachine> Core<M> {
             context: batch.as_ref().map(|batch| batch.to_vec()).unwrap_or_default(),
             ..ConfChangeV2::default()
         };
-        if self.raw.raft.has_pending_conf() || self.raw.propose_conf_change(Vec::new(), change).is_err() {
+        if self.raw_node.raft.has_pending_conf()
+            || self.raw_node.propose_conf_change(Vec::new(), change).is_err()
+        {
             return refused(ErrorCode::REQUEST_TIMED_OUT, "The metadata quorum cannot change its voters now");
         }
         self.record_proposal(batch)
@@ -310,7 +326,7 @@ impl<M: StateMachine> Core<M> {
             // Cannot happen: this member just built the batch from valid data.
             return refused(ErrorCode::UNKNOWN_SERVER_ERROR, error.to_string());
         }
-        Ok(Stage::Proposed(self.raw.raft.raft_log.last_index()))
+        Ok(Stage::Proposed(self.raw_node.raft.raft_log.last_index()))
     }
 
     pub(super) fn change_due(&self) -> Option<Millis> {
@@ -338,7 +354,7 @@ impl<M: StateMachine> Core<M> {
         }
         // A previous leader may have started this member's removal, and this member may have committed it. A
         // leader without a vote must resign.
-        if !self.conf().voters.contains(&self.raft_id) {
+        if !self.conf_state().voters.contains(&self.raft_id) {
             self.resign_after_removal();
         }
         Ok(())
@@ -364,11 +380,11 @@ impl<M: StateMachine> Core<M> {
     fn abort_adding(&mut self) {
         let Some((voter, _)) = self.voter_being_added() else { return };
         let raft_id = self.raft_id_to_add(&voter);
-        let matched = self.raw.raft.prs().get(raft_id).map_or(0, |progress| progress.matched);
+        let matched = self.raw_node.raft.prs().get(raft_id).map_or(0, |progress| progress.matched);
         let message = format!(
             "Aborted add voter operation for {} since it is lagging behind: it has {matched} of {} entries",
             replica_key(voter.id, voter.directory_id),
-            self.raw.raft.raft_log.last_index()
+            self.raw_node.raft.raft_log.last_index()
         );
         self.voter_changes.finish(refused(ErrorCode::REQUEST_TIMED_OUT, message));
     }
@@ -377,10 +393,10 @@ impl<M: StateMachine> Core<M> {
     fn advance_adding(&mut self, ctx: &Ctx<'_>) {
         let Some((voter, wait)) = self.voter_being_added() else { return };
         let raft_id = self.raft_id_to_add(&voter);
-        if self.raw.raft.has_pending_conf() {
+        if self.raw_node.raft.has_pending_conf() {
             return;
         }
-        if !self.conf().learners.contains(&raft_id) {
+        if !self.conf_state().learners.contains(&raft_id) {
             // The entry may get lost. The next round proposes it again.
             let _ = self.propose_member(ConfChangeType::AddLearnerNode, raft_id, None);
             return;
@@ -388,7 +404,7 @@ impl<M: StateMachine> Core<M> {
         if !self.has_caught_up(raft_id) {
             return;
         }
-        let mut voters = self.quorum.voters.clone();
+        let mut voters = self.membership.voters.clone();
         voters.push(voter);
         voters.sort_by_key(|voter| voter.id);
         let batch = control::voters(&voters, ctx.wall);
@@ -405,10 +421,10 @@ impl<M: StateMachine> Core<M> {
 
     /// True if a member is active and has almost all entries.
     pub(super) fn has_caught_up(&self, raft_id: u64) -> bool {
-        let last = self.raw.raft.raft_log.last_index();
+        let last = self.raw_node.raft.raft_log.last_index();
         // Raft counts a new member as active before any message has come from it.
         let heard = self.contacts.get(&raft_id).is_some_and(view::Contact::has_sent);
-        let progress = self.raw.raft.prs().get(raft_id);
+        let progress = self.raw_node.raft.prs().get(raft_id);
         heard
             && progress.is_some_and(|progress| {
                 progress.recent_active && progress.matched > 0 && progress.matched + MAX_LAG_ENTRIES >= last
@@ -423,7 +439,7 @@ impl<M: StateMachine> Core<M> {
             self.options.node_id
         );
         if let Some(next) = self.successor() {
-            self.raw.raft.send_timeout_now(next);
+            self.raw_node.raft.send_timeout_now(next);
         }
         self.forget_leader();
     }
@@ -431,15 +447,18 @@ impl<M: StateMachine> Core<M> {
     /// Performs the membership changes that need no request: replaces voters that have a new disk, records
     /// changed endpoints, and removes learners that are gone.
     fn maintain_members(&mut self, ctx: &mut Ctx<'_>) {
-        if self.quorum.kraft_version == 0 || self.raw.raft.has_pending_conf() || self.replace_voter(ctx) {
+        if self.membership.kraft_version == 0
+            || self.raw_node.raft.has_pending_conf()
+            || self.replace_voter(ctx)
+        {
             return;
         }
-        if let Some(voter) = self.moved_voter() {
+        if let Some(voter) = self.voter_with_new_endpoints() {
             // A failed proposal is repeated in the next round.
             let _ = self.begin_change(None, VoterChange::Update { voter }, ctx);
             return;
         }
-        let gone = self.conf().learners.iter().copied().find(|raft_id| {
+        let gone = self.conf_state().learners.iter().copied().find(|raft_id| {
             self.contacts
                 .get(raft_id)
                 .is_some_and(|contact| self.timers.awake.since(contact.at) > LEARNER_EXPIRY_MS)
@@ -451,16 +470,16 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// Returns a voter whose reported endpoints differ from the log. The result has the reported endpoints.
-    fn moved_voter(&self) -> Option<Voter> {
-        self.quorum.voters.iter().find_map(|voter| {
+    fn voter_with_new_endpoints(&self) -> Option<Voter> {
+        self.membership.voters.iter().find_map(|voter| {
             let (directory_id, endpoints) = if voter.id == self.options.node_id {
                 (self.options.directory_id, &self.options.endpoints)
             } else {
                 let peer = self.voter_changes.peers.get(&self.raft_id_of(voter.id, voter.directory_id))?;
                 (peer.directory_id, &peer.endpoints)
             };
-            let same = directory_id == voter.directory_id;
-            let moved = same && !endpoints.is_empty() && *endpoints != voter.endpoints;
+            let has_same_directory = directory_id == voter.directory_id;
+            let moved = has_same_directory && !endpoints.is_empty() && *endpoints != voter.endpoints;
             moved.then(|| Voter { endpoints: endpoints.clone(), ..voter.clone() })
         })
     }
@@ -485,14 +504,18 @@ impl<M: StateMachine> Core<M> {
         if peer.id < 0 || peer.id == self.options.node_id {
             return;
         }
-        if self.quorum.kraft_version > 0 && peer.directory_id.is_nil() {
+        if self.membership.kraft_version > 0 && peer.directory_id.is_nil() {
             return;
         }
         let raft_ids = [raft_id(peer.id, Uuid::nil()), raft_id(peer.id, peer.directory_id)];
         let reported = sender_raft_id.filter(|raft_id| raft_ids.contains(raft_id));
         let raft_id = reported.unwrap_or_else(|| self.raft_id_of(peer.id, peer.directory_id));
-        let another = |voter: &Voter| !voter.directory_id.is_nil() && voter.directory_id != peer.directory_id;
-        if reported.is_none() && raft_id == raft_ids[0] && self.quorum.voter(peer.id).is_some_and(another) {
+        let has_other_directory =
+            |voter: &Voter| !voter.directory_id.is_nil() && voter.directory_id != peer.directory_id;
+        if reported.is_none()
+            && raft_id == raft_ids[0]
+            && self.membership.voter(peer.id).is_some_and(has_other_directory)
+        {
             // This node has a voter's node id but another directory. Its endpoints are not the voter's.
             return;
         }
@@ -514,22 +537,24 @@ impl<M: StateMachine> Core<M> {
         }
         // The rest adds an unknown node as a learner. Only the active leader of a dynamic quorum does that,
         // and only while no other change is in progress.
-        let busy = self.voter_changes.pending.is_some() || self.raw.raft.has_pending_conf();
-        if !self.machine.is_active() || self.quorum.kraft_version == 0 || busy || self.is_resigning {
+        let busy = self.voter_changes.pending.is_some() || self.raw_node.raft.has_pending_conf();
+        if !self.machine.is_active() || self.membership.kraft_version == 0 || busy || self.is_resigning {
             return;
         }
-        let conf = self.conf();
+        let conf = self.conf_state();
         if conf.voters.contains(&raft_id) || conf.learners.contains(&raft_id) {
             return;
         }
         if conf.learners.len() < MAX_LEARNERS {
             tracing::info!("Adding node {} as an observer of the metadata quorum", peer.id);
             let _ = self.propose_member(ConfChangeType::AddLearnerNode, raft_id, None);
-        } else if let Some(before) = conf.learners.iter().copied().find(|id| node_of(*id) == Some(peer.id)) {
+        } else if let Some(old_learner) =
+            conf.learners.iter().copied().find(|id| node_of(*id) == Some(peer.id))
+        {
             // The node is already a learner, but with a directory that it no longer has. Removing that
             // learner frees a slot, and the node is added again after its next report.
-            self.contacts.remove(&before);
-            let _ = self.propose_member(ConfChangeType::RemoveNode, before, None);
+            self.contacts.remove(&old_learner);
+            let _ = self.propose_member(ConfChangeType::RemoveNode, old_learner, None);
         } else {
             tracing::debug!(
                 "Cannot add node {} as an observer: the quorum has {MAX_LEARNERS} already",
@@ -547,14 +572,14 @@ impl<M: StateMachine> Core<M> {
         self.voter_changes.addresses_changed = false;
         let mut addresses: HashMap<u64, Vec<VoterEndpoint>> = HashMap::new();
         let adding = self.voter_being_added().map(|(voter, _)| voter);
-        let voters = self.quorum.voters.iter();
+        let voters = self.membership.voters.iter();
         let voters = voters.map(|voter| (self.raft_id_of(voter.id, voter.directory_id), voter));
         let adding = adding.iter().map(|voter| (self.raft_id_to_add(voter), voter));
         addresses.extend(voters.chain(adding).map(|(raft_id, voter)| (raft_id, voter.endpoints.clone())));
         for (raft_id, peer) in &self.voter_changes.peers {
             // Endpoints that a node reports are newer than those in the log. But in a static quorum,
             // `controller.quorum.voters` decides, as in Kafka.
-            let is_configured = self.quorum.kraft_version == 0 && addresses.contains_key(raft_id);
+            let is_configured = self.membership.kraft_version == 0 && addresses.contains_key(raft_id);
             if !is_configured && !peer.endpoints.is_empty() {
                 addresses.insert(*raft_id, peer.endpoints.clone());
             }

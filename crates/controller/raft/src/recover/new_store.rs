@@ -80,13 +80,14 @@ pub(super) fn for_rejoining<S>(
     log: &mut dyn MetadataLog,
     options: &Options,
 ) -> Result<RaftStore, RaftError> {
-    let before = old.as_ref().ok();
+    let old_store = old.as_ref().ok();
     // Find the last term of the lost state. It is at least 1 if there are records or corruption, and 0 only
     // on a disk that shows no sign of earlier use.
     let terms = [
         u64::from(replayed.end > 0 || corruption.is_some()),
         u64::try_from(replayed.epoch).unwrap_or(0),
-        before.map_or(0, |before| before.compaction_point().term.max(before.lost_term().unwrap_or(0))),
+        old_store
+            .map_or(0, |old_store| old_store.compaction_point().term.max(old_store.lost_term().unwrap_or(0))),
     ];
     let lost_term = terms.into_iter().max().filter(|term| *term > 0);
     let voters = voters(&replayed.quorum);
@@ -110,7 +111,7 @@ pub(super) fn for_rejoining<S>(
     // This member keeps its previous raft id, or derives one from the configuration.
     let is_static = matches!(options.initial_voters, InitialVoters::Static(_));
     let guess = raft_id(options.node_id, if is_static { Uuid::nil() } else { options.directory_id });
-    initial_state.raft_id = before.map_or(guess, RaftStore::raft_id);
+    initial_state.raft_id = old_store.map_or(guess, RaftStore::raft_id);
     initial_state.voters = Vec::new();
     initial_state.lost_term = lost_term;
     // Write the store before truncating the log. After a crash in between, a truncated log without the new

@@ -108,7 +108,7 @@ impl<S> ReplayedState<S> {
         codec: &Codec<M>,
         batch: &Batch,
     ) -> Result<(), RaftError> {
-        check(batch, self.end, self.headers.is_empty())?;
+        check_batch(batch, self.end, self.headers.is_empty())?;
         let header = &batch.header;
         self.end = header.next_offset();
         self.epoch = header.partition_leader_epoch;
@@ -148,7 +148,7 @@ pub(crate) fn restore<M: StateMachine>(
 }
 
 /// Checks that a batch is intact and continues the log. `next` is the offset after the previous batch.
-fn check(batch: &Batch, next: Offset, first: bool) -> Result<(), RaftError> {
+fn check_batch(batch: &Batch, next: Offset, first: bool) -> Result<(), RaftError> {
     let corrupt = |why| RaftError::Corrupt { offset: next, why };
     batch.verify_crc().map_err(|error| corrupt(error.to_string()))?;
     // Only the first batch may begin earlier, because a snapshot can end within a batch. The checksum does

@@ -20,7 +20,7 @@ impl ClassicGroup {
         if !self.has_capacity_for(&join.member_id, context.config.max_size) {
             self.remove_refused_member(context, &join.member_id);
             context.refuse_join(from, &Arc::from(""), ErrorCode::GROUP_MAX_SIZE_REACHED);
-        } else if !self.supports(&join.protocol_type, &join.protocols) {
+        } else if !self.supports_protocols(&join.protocol_type, &join.protocols) {
             context.refuse_join(from, &join.member_id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         } else if !join.is_encodable() {
             context.refuse_join(from, &join.member_id, ErrorCode::UNKNOWN_SERVER_ERROR);
@@ -55,7 +55,7 @@ impl ClassicGroup {
     }
 
     fn remove_refused_member(&mut self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
-        self.remove(context, member_id);
+        self.remove_member(context, member_id);
         self.complete_join_if_all_joined(context);
     }
 
@@ -74,7 +74,7 @@ impl ClassicGroup {
             }
             // KIP-394: only hand out an id for now. If the client never receives this response, it leaves
             // behind an unused id instead of a member.
-            let session_end = context.after(join.session_timeout_ms.into());
+            let session_end = context.deadline_in(join.session_timeout_ms.into());
             context.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), session_end);
             context.refuse_join(from, &member_id, ErrorCode::MEMBER_ID_REQUIRED);
             self.pending_member_ids.insert(member_id);
@@ -103,9 +103,9 @@ impl ClassicGroup {
         let reason = "a new member joins";
         // A new member sends no heartbeats until its JoinGroup completes. This timer removes the member if
         // its client goes away in the meantime.
-        let join_deadline = context.after(context.config.new_member_join_timeout_ms.into());
+        let join_deadline = context.deadline_in(context.config.new_member_join_timeout_ms.into());
         context.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), join_deadline);
-        self.insert(Member::joining(member_id, join, from));
+        self.insert_member(Member::joining(member_id, join, from));
         self.rebalance(context, reason);
     }
 
@@ -153,8 +153,8 @@ impl ClassicGroup {
         join: JoinGroup,
     ) {
         let member = self.members.get_mut(id).expect("the caller has looked the member up");
-        let before = std::mem::replace(&mut member.protocols, join.protocols);
-        let now = member.protocols.clone();
+        let old_protocols = std::mem::replace(&mut member.protocols, join.protocols);
+        let new_protocols = member.protocols.clone();
         member.rebalance_timeout_ms = join.rebalance_timeout_ms;
         member.session_timeout_ms = join.session_timeout_ms;
         match member.join.replace(from) {
@@ -162,8 +162,8 @@ impl ClassicGroup {
             None => self.joining += 1,
         }
         // Subtract the old protocols from the counts, and add the new ones.
-        self.update_protocol_support(&before, false);
-        self.update_protocol_support(&now, true);
+        self.update_protocol_support(&old_protocols, false);
+        self.update_protocol_support(&new_protocols, true);
     }
 
     /// Responds to a JoinGroup with the current generation.

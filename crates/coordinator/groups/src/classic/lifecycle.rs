@@ -17,7 +17,7 @@ impl ClassicGroup {
     /// Starts a rebalance without these members.
     pub(crate) fn rebalance_without(&mut self, context: &mut DecisionContext<'_, '_>, members: &[Arc<str>]) {
         for member_id in members {
-            self.remove(context, member_id);
+            self.remove_member(context, member_id);
         }
         self.rebalance(context, "the group has changed to the classic protocol");
     }
@@ -34,7 +34,7 @@ impl ClassicGroup {
             }
             _ => return,
         };
-        context.timers.set(self.timer(phase), context.after(self.rebalance_timeout_ms()));
+        context.timers.set(self.timer(phase), context.deadline_in(self.rebalance_timeout_ms()));
     }
 
     pub(crate) fn cancel_timers(&self, timers: &mut TimerQueue<Timer>) {

@@ -114,7 +114,7 @@ impl ClassicGroup {
         group.protocol.clone_from(&snapshot.protocol);
         let protocol = snapshot.protocol.clone().unwrap_or_default();
         for member in &snapshot.members {
-            group.insert(Member::restore(member, &protocol));
+            group.insert_member(Member::restore(member, &protocol));
         }
         if !group.members.is_empty() {
             group.state = ClassicGroupState::Stable;
@@ -225,7 +225,7 @@ impl ClassicGroup {
 
     /// True if a member with these protocols can join: at least one protocol must be supported by all
     /// members.
-    fn supports(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
+    fn supports_protocols(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
         if self.state == ClassicGroupState::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
@@ -252,7 +252,7 @@ impl ClassicGroup {
     }
 
     /// Adds a member. The first member becomes the leader.
-    fn insert(&mut self, member: Member) {
+    fn insert_member(&mut self, member: Member) {
         // Count the member as a supporter of each of its protocols.
         self.update_protocol_support(&member.protocols, true);
         self.joining += usize::from(member.join.is_some());
@@ -265,7 +265,7 @@ impl ClassicGroup {
     }
 
     /// Removes a member or a handed-out id. Another member becomes leader if the leader was removed.
-    fn take(&mut self, member_id: &str) -> Option<Member> {
+    fn take_member(&mut self, member_id: &str) -> Option<Member> {
         self.pending_member_ids.remove(member_id);
         self.pending_syncs.remove(member_id);
         let member = self.members.remove(member_id)?;
@@ -296,7 +296,7 @@ impl ClassicGroup {
         }
     }
 
-    fn enter(&mut self, state: ClassicGroupState, wall_ms: i64) {
+    fn enter_state(&mut self, state: ClassicGroupState, wall_ms: i64) {
         self.previous_state = self.state;
         self.state = state;
         self.state_since_ms = Some(wall_ms);

@@ -27,13 +27,13 @@ impl ClassicGroup {
         match self.state {
             ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(context),
             ClassicGroupState::Empty | ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
-                self.prepare(context, reason)
+                self.prepare_rebalance(context, reason)
             }
         }
     }
 
     /// Starts the join phase.
-    pub(super) fn prepare(&mut self, context: &mut DecisionContext<'_, '_>, reason: &str) {
+    pub(super) fn prepare_rebalance(&mut self, context: &mut DecisionContext<'_, '_>, reason: &str) {
         context.log_lines.push(format!(
             "Preparing to rebalance group {} in state {} with old generation {} (reason: {reason})",
             self.id,
@@ -45,13 +45,13 @@ impl ClassicGroup {
         }
         context.timers.cancel(&self.timer(ClassicTimer::Sync));
         let initial = self.state == ClassicGroupState::Empty;
-        self.enter(ClassicGroupState::PreparingRebalance, context.wall_ms());
+        self.enter_state(ClassicGroupState::PreparingRebalance, context.wall_ms());
         if initial {
             let delay_ms = i64::from(context.config.initial_rebalance_delay_ms);
             let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
             self.initial_delay =
                 Some(InitialDelay { round_ms: delay_ms, remaining_ms, member_joined: false });
-            context.timers.set(self.timer(ClassicTimer::Join), context.after(delay_ms));
+            context.timers.set(self.timer(ClassicTimer::Join), context.deadline_in(delay_ms));
         } else if self.all_have_joined() || self.members.is_empty() {
             // A group without members does not wait for clients that only got a member id.
             self.complete_join(context);
@@ -84,21 +84,21 @@ impl ClassicGroup {
             delay.remaining_ms = (delay.remaining_ms - delay.round_ms).max(0);
             delay.round_ms = next_ms;
             delay.member_joined = false;
-            context.timers.set(self.timer(ClassicTimer::Join), context.after(next_ms));
+            context.timers.set(self.timer(ClassicTimer::Join), context.deadline_in(next_ms));
             return;
         }
         self.complete_join(context);
     }
 
     fn wait_for_joins(&mut self, context: &mut DecisionContext<'_, '_>) {
-        context.timers.set(self.timer(ClassicTimer::Join), context.after(self.rebalance_timeout_ms()));
+        context.timers.set(self.timer(ClassicTimer::Join), context.deadline_in(self.rebalance_timeout_ms()));
     }
 
     /// Ends the join phase with a new generation. Removes members that have not joined, except static ones.
     fn complete_join(&mut self, context: &mut DecisionContext<'_, '_>) {
         context.timers.cancel(&self.timer(ClassicTimer::Join));
         self.initial_delay = None;
-        self.drop_absent(context);
+        self.remove_absent_members(context);
         if !self.members.is_empty() && !self.elect_joined_leader() {
             // Only static members are left, and none of them has rejoined. Keep waiting until one rejoins or
             // their sessions expire.
@@ -110,14 +110,14 @@ impl ClassicGroup {
         self.protocol = self.choose_protocol();
         self.subscribed = self.read_subscriptions();
         if self.members.is_empty() {
-            self.enter(ClassicGroupState::Empty, context.wall_ms());
+            self.enter_state(ClassicGroupState::Empty, context.wall_ms());
             context
                 .log_lines
                 .push(format!("Group {} with generation {} is now empty", self.id, self.generation));
             context.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
             return;
         }
-        self.enter(ClassicGroupState::CompletingRebalance, context.wall_ms());
+        self.enter_state(ClassicGroupState::CompletingRebalance, context.wall_ms());
         let id = &self.id;
         let generation = self.generation;
         let members = self.members.len();
@@ -125,23 +125,23 @@ impl ClassicGroup {
             .log_lines
             .push(format!("Stabilized group {id} generation {generation} with {members} members"));
         self.answer_joins(context);
-        context.timers.set(self.timer(ClassicTimer::Sync), context.after(self.rebalance_timeout_ms()));
+        context.timers.set(self.timer(ClassicTimer::Sync), context.deadline_in(self.rebalance_timeout_ms()));
     }
 
     /// Removes the dynamic members that have not rejoined.
-    fn drop_absent(&mut self, context: &mut DecisionContext<'_, '_>) {
+    fn remove_absent_members(&mut self, context: &mut DecisionContext<'_, '_>) {
         let absent = |member: &&super::Member| member.join.is_none() && !member.is_static();
         let absent: Vec<Arc<str>> =
             self.members.values().filter(absent).map(|member| member.id.clone()).collect();
         for member_id in absent {
-            self.remove(context, &member_id);
+            self.remove_member(context, &member_id);
         }
     }
 
     /// Keeps the leader if it has rejoined, and otherwise picks a member that has. Returns false if none has.
     fn elect_joined_leader(&mut self) -> bool {
-        let is_here = |id: &Arc<str>| self.members.get(id).is_some_and(|member| member.join.is_some());
-        if !self.leader.as_ref().is_some_and(is_here) {
+        let has_rejoined = |id: &Arc<str>| self.members.get(id).is_some_and(|member| member.join.is_some());
+        if !self.leader.as_ref().is_some_and(has_rejoined) {
             let Some(next) = self.members.values().find(|member| member.join.is_some()) else { return false };
             self.leader = Some(next.id.clone());
         }
@@ -165,9 +165,9 @@ impl ClassicGroup {
     }
 
     /// Removes a member with its timer, and fails its waiting requests.
-    pub(super) fn remove(&mut self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
+    pub(super) fn remove_member(&mut self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
         context.timers.cancel(&self.timer(ClassicTimer::Session(member_id.clone())));
-        let Some(member) = self.take(member_id) else { return };
+        let Some(member) = self.take_member(member_id) else { return };
         self.fail_requests(context, member.join, member.sync);
     }
 

@@ -34,7 +34,9 @@ impl ClassicGroup {
 
     pub(super) fn restart_session(&self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
         let session_ms = i64::from(self.members[member_id].session_timeout_ms);
-        context.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), context.after(session_ms));
+        context
+            .timers
+            .set(self.timer(ClassicTimer::Session(member_id.clone())), context.deadline_in(session_ms));
     }
 
     /// Removes a member whose session timed out, or a handed-out id that was not used.
@@ -47,7 +49,7 @@ impl ClassicGroup {
                 "Member {member_id} in group {} has failed, removing it from the group",
                 self.id
             ));
-            self.remove(context, member_id);
+            self.remove_member(context, member_id);
             self.rebalance_after_leave(context);
         }
     }
@@ -88,14 +90,14 @@ impl ClassicGroup {
         {
             return error;
         }
-        self.remove(context, &member_id);
+        self.remove_member(context, &member_id);
         ErrorCode::NONE
     }
 
     fn rebalance_after_leave(&mut self, context: &mut DecisionContext<'_, '_>) {
         match self.state {
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-                self.prepare(context, "a member left")
+                self.prepare_rebalance(context, "a member left")
             }
             ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(context),
             ClassicGroupState::Empty => {}

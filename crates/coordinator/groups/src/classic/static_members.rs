@@ -53,7 +53,7 @@ impl ClassicGroup {
             }
             // The leader may be computing an assignment with the old id, so the rebalance starts again.
             ClassicGroupState::CompletingRebalance => {
-                self.prepare(context, "a static member rejoined during the sync phase")
+                self.prepare_rebalance(context, "a static member rejoined during the sync phase")
             }
             ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(context),
             ClassicGroupState::Empty => unreachable!("an empty group has no members, static or not"),
@@ -122,9 +122,9 @@ impl ClassicGroup {
                 join.member_id = Arc::from("");
             }
         }
-        self.take(&former.new_id);
+        self.take_member(&former.new_id);
         context.timers.cancel(&self.timer(ClassicTimer::Session(former.new_id)));
-        self.insert(former.member);
+        self.insert_member(former.member);
         if former.was_leader {
             self.leader = Some(id.clone());
         }
@@ -138,7 +138,7 @@ impl ClassicGroup {
     /// `FENCED_INSTANCE_ID`.
     fn rename_static(&mut self, context: &mut DecisionContext<'_, '_>, old_id: &Arc<str>, new_id: &Arc<str>) {
         let was_leader = self.is_leader(old_id);
-        let mut member = self.take(old_id).expect("an instance id stands for a member");
+        let mut member = self.take_member(old_id).expect("an instance id stands for a member");
         context.timers.cancel(&self.timer(ClassicTimer::Session(old_id.clone())));
         if let Some(waiting) = member.join.take() {
             context.refuse_join(waiting, old_id, ErrorCode::FENCED_INSTANCE_ID);
@@ -148,7 +148,7 @@ impl ClassicGroup {
         }
         member.id = new_id.clone();
         member.is_new = false;
-        self.insert(member);
+        self.insert_member(member);
         if was_leader {
             self.leader = Some(new_id.clone());
         }

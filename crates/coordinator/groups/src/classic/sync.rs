@@ -83,7 +83,7 @@ impl ClassicGroup {
             self.members.len()
         ));
         context.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
-        self.enter(ClassicGroupState::Stable, context.wall_ms());
+        self.enter_state(ClassicGroupState::Stable, context.wall_ms());
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             let member = self.members.get_mut(&id).expect("nobody leaves while syncs are answered");
@@ -133,9 +133,9 @@ impl ClassicGroup {
             return;
         }
         for member_id in std::mem::take(&mut self.pending_syncs) {
-            self.remove(context, &member_id);
+            self.remove_member(context, &member_id);
         }
-        self.prepare(context, "members did not sync in time");
+        self.prepare_rebalance(context, "members did not sync in time");
     }
 
     /// Cancels a generation whose record the log refused. All members must join again.
@@ -144,7 +144,7 @@ impl ClassicGroup {
             for member in self.members.values_mut() {
                 member.assignment = Bytes::new();
             }
-            self.prepare(context, "the assignment could not be stored");
+            self.prepare_rebalance(context, "the assignment could not be stored");
         }
     }
 }

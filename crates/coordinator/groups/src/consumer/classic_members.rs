@@ -41,7 +41,8 @@ impl ConsumerGroup {
         // number of members visited so far, so a member that lists a protocol twice counts once.
         let mut counts: HashMap<&str, usize> = protocols.iter().map(|it| (&*it.name, 0)).collect();
         let mut members = 0;
-        for classic in self.member_metadata.values().filter_map(|profile| profile.details.classic.as_ref()) {
+        for classic in self.member_metadata.values().filter_map(|metadata| metadata.details.classic.as_ref())
+        {
             for offer in &classic.protocols {
                 if let Some(count) = counts.get_mut(&*offer.name).filter(|count| **count == members) {
                     *count += 1;

@@ -113,7 +113,7 @@ impl ConsumerGroup {
         let assignor = self.type_state.assignor(context.config);
         // `None` means that the member's data is unchanged, so only changed topic metadata can bump the
         // epoch.
-        let Some(former) = self.update(context, member, change) else {
+        let Some(former) = self.update_member_metadata(context, member, change) else {
             self.bump_epoch_if_needed(context, false);
             return false;
         };

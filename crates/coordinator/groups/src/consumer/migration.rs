@@ -60,10 +60,10 @@ impl ConsumerGroup {
     /// True if every member owns exactly its target assignment. A static member that has left temporarily
     /// counts if it still owns its target.
     pub(crate) fn is_settled(&self) -> bool {
-        let has_target = |it: &MemberView<Consumer>| {
-            it.current.state == MemberState::Stable
-                && (it.current.epoch == self.target_epoch() || it.metadata.details.classic.is_none())
-                && it.current.assigned.keys().eq(it.target.iter())
+        let has_target = |member: &MemberView<Consumer>| {
+            member.current.state == MemberState::Stable
+                && (member.current.epoch == self.target_epoch() || member.metadata.details.classic.is_none())
+                && member.current.assigned.keys().eq(member.target.iter())
         };
         self.state() != GroupState::Assigning && self.members().iter().all(has_target)
     }
@@ -76,7 +76,7 @@ pub(crate) fn downgraded(
     session_ms: i32,
     image: &Image,
 ) -> MemberSnapshot {
-    let profile = &member.metadata;
+    let metadata = &member.metadata;
     let classic = member.metadata.details.classic.as_ref();
     let offer = classic.and_then(|classic| classic.protocols.iter().find(|offer| &*offer.name == protocol));
     let subscription = offer.map_or(NO_TOPICS, |offer| offer.metadata.clone());
@@ -85,10 +85,10 @@ pub(crate) fn downgraded(
     let partitions = member.current.assigned.keys().chain(member.current.revoking.keys());
     MemberSnapshot {
         member_id: member.id.clone(),
-        group_instance_id: profile.instance_id.clone(),
-        client_id: profile.client_id.clone(),
-        client_host: profile.client_host.clone(),
-        rebalance_timeout_ms: profile.rebalance_timeout_ms,
+        group_instance_id: metadata.instance_id.clone(),
+        client_id: metadata.client_id.clone(),
+        client_host: metadata.client_host.clone(),
+        rebalance_timeout_ms: metadata.rebalance_timeout_ms,
         session_timeout_ms: classic.map_or(session_ms, |classic| classic.session_timeout_ms),
         assignment: write_assignment(partitions, &subscription, image),
         subscription,
@@ -138,8 +138,10 @@ pub(crate) fn upgraded(
     // epoch, and the new target assignment covers all partitions.
     let topics = group.type_state.existing_topics(&context.cluster.image);
     let is_complete = is_stable
-        && topics.values().all(|it| {
-            it.iter().all(|(partition, _)| taken.contains(&TopicPartitionId { topic: it.id, partition }))
+        && topics.values().all(|topic| {
+            topic
+                .iter()
+                .all(|(partition, _)| taken.contains(&TopicPartitionId { topic: topic.id, partition }))
         });
     let topics_hash = if is_complete { context.cluster.hash(topics.keys()) } else { 0 };
     // A member must never get epoch 0, which in a heartbeat means that it is joining.

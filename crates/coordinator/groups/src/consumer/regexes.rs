@@ -53,7 +53,7 @@ impl ConsumerGroup {
         let unused =
             self.type_state.resolved.keys().filter(|regex| !self.type_state.regexes.contains_key(*regex));
         for regex in unused.cloned().collect::<Vec<_>>() {
-            self.put(context, ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, None)));
+            self.write_record(context, ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, None)));
         }
     }
 
@@ -94,7 +94,7 @@ impl ConsumerGroup {
         let may_describe = may_describe.cloned();
         context.work.push(Work::compute(move || {
             let resolve = |regex: &Arc<str>| {
-                let topics = matching(regex, &image, may_describe.as_ref());
+                let topics = matching_topics(regex, &image, may_describe.as_ref());
                 let metadata_offset = image.position.offset;
                 (regex.clone(), Arc::new(ResolvedRegex { topics, metadata_offset, resolved_at_ms }))
             };
@@ -139,7 +139,7 @@ impl ConsumerGroup {
                 || self.is_assigning()
                 || with_target.contains(&regex);
             bytes += regex.len() + new.topics.iter().map(|topic| topic.len()).sum::<usize>();
-            self.put(context, ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, Some(new))));
+            self.write_record(context, ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, Some(new))));
         }
         self.bump_epoch_if_needed(context, needs_epoch);
     }
@@ -147,7 +147,7 @@ impl ConsumerGroup {
 
 /// Returns the matching topics. An expression in a log that Kafka wrote may be too expensive for Ottla to
 /// accept, in which case it matches nothing.
-fn matching(regex: &str, image: &Image, may_describe: Option<&TopicFilter>) -> BTreeSet<Arc<str>> {
+fn matching_topics(regex: &str, image: &Image, may_describe: Option<&TopicFilter>) -> BTreeSet<Arc<str>> {
     let Some(pattern) = Pattern::new(regex) else { return BTreeSet::new() };
     let names = image.topics.iter().map(|topic| &topic.name).filter(|name| pattern.matches(name));
     names.filter(|name| may_describe.is_none_or(|filter| filter.0(name))).cloned().collect()

@@ -17,13 +17,13 @@ impl Group {
             return ErrorCode::NON_EMPTY_GROUP;
         }
         let id = &self.id;
-        let before = context.records.len();
-        for (topic, partition) in self.offsets.stored() {
+        let records_before = context.records.len();
+        for (topic, partition) in self.offsets.stored_partitions() {
             self.delete_offset(context, &topic, partition);
         }
         context.log_lines.push(format!(
             "The following groups were deleted: {id}. A total of {} offsets were removed.",
-            context.records.len() - before
+            context.records.len() - records_before
         ));
         context.records.extend(self.members.tombstones());
         ErrorCode::NONE
@@ -46,7 +46,7 @@ impl Group {
             GroupMembership::Share(_) => return Err(ErrorCode::GROUP_ID_NOT_FOUND),
             _ => {}
         }
-        let before = context.records.len();
+        let records_before = context.records.len();
         let mut errors = Vec::with_capacity(topics.len());
         // A repeated partition gets one tombstone, so that a small request cannot fill the log.
         let mut seen = HashSet::new();
@@ -62,21 +62,21 @@ impl Group {
             }
             errors.push(ErrorCode::NONE);
         }
-        self.check_soon_if_deleted(context, before);
+        self.check_soon_if_deleted(context, records_before);
         Ok(errors)
     }
 
     /// Deletes the offsets of deleted topics, but keeps offsets for a newer topic of the same name. `ids`
     /// maps the names of the deleted topics to their ids.
     pub(crate) fn delete_topics(&self, context: &mut DecisionContext<'_, '_>, ids: &HashMap<&str, TopicId>) {
-        let before = context.records.len();
+        let records_before = context.records.len();
         for topic in self.offsets.topic_names() {
             let Some(id) = ids.get(&**topic) else { continue };
-            for partition in self.offsets.of_topic(topic, *id) {
+            for partition in self.offsets.partitions_of_topic(topic, *id) {
                 self.delete_offset(context, topic, partition);
             }
         }
-        self.check_soon_if_deleted(context, before);
+        self.check_soon_if_deleted(context, records_before);
     }
 
     fn delete_offset(&self, context: &mut DecisionContext<'_, '_>, topic: &Arc<str>, partition: i32) {
@@ -86,8 +86,8 @@ impl Group {
     }
 
     /// Schedules an expiry check if offsets were deleted. The check deletes an empty group without offsets.
-    fn check_soon_if_deleted(&self, context: &mut DecisionContext<'_, '_>, before: usize) {
-        if context.records.len() > before {
+    fn check_soon_if_deleted(&self, context: &mut DecisionContext<'_, '_>, records_before: usize) {
+        if context.records.len() > records_before {
             context.check_expiry_within(&self.id, 0);
         }
     }

@@ -88,7 +88,7 @@ impl Group {
         let next = next.or_else(|| (self.offsets.is_empty() && self.is_idle()).then_some(0));
         match next {
             Some(in_ms) => {
-                let at = context.after(in_ms.max(context.config.offsets_retention_check_interval_ms));
+                let at = context.deadline_in(in_ms.max(context.config.offsets_retention_check_interval_ms));
                 context.timers.set(timer, at);
             }
             None => context.timers.cancel(&timer),

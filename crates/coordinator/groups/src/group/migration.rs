@@ -46,7 +46,7 @@ impl Group {
     /// Removes the members that are overdue after a timer has expired, which may downgrade the group.
     pub(crate) fn on_consumer_timer(&mut self, context: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
         if let GroupMembership::Consumer(group) = &self.members
-            && let Some((ids, reason)) = group.overdue(context, timer)
+            && let Some((ids, reason)) = group.overdue_members(context, timer)
         {
             self.remove_consumers(context, &ids, reason);
         }
@@ -63,7 +63,7 @@ impl Group {
         debug_assert!(ids.is_sorted(), "the ids are sorted for the binary search");
         let GroupMembership::Consumer(group) = &mut self.members else { return };
         let remaining_member = group.member_metadata.iter().find(|(id, _)| ids.binary_search(id).is_err());
-        let classic = remaining_member.and_then(|(_, profile)| profile.details.classic.as_ref());
+        let classic = remaining_member.and_then(|(_, metadata)| metadata.details.classic.as_ref());
         let protocol = match classic {
             // 0: no member joins in place of the leaving ones.
             Some(classic) if group.may_downgrade_without(context, ids, 0) => {
@@ -118,11 +118,14 @@ impl Group {
             protocol_type: CONSUMER.into(),
             generation: group.group_epoch(),
             protocol: Some(protocol.clone()),
-            leader: members.iter().find(|it| it.metadata.details.classic.is_some()).map(|it| it.id.clone()),
+            leader: members
+                .iter()
+                .find(|member| member.metadata.details.classic.is_some())
+                .map(|member| member.id.clone()),
             state_since_ms: Some(context.wall_ms()),
             members: members
                 .iter()
-                .map(|it| downgraded(it, protocol, session_ms, &context.cluster.image))
+                .map(|member| downgraded(member, protocol, session_ms, &context.cluster.image))
                 .collect(),
         };
         context.log_lines.push(format!("Downgrading consumer group {} to a classic group", self.id));

@@ -58,7 +58,7 @@ impl Groups {
         }
         let is_new = members.is_none();
         self.group_or_new(&id);
-        match self.change(ctx, &id, |group, context| group.join(context, from, join, is_new)) {
+        match self.change_group(ctx, &id, |group, context| group.join(context, from, join, is_new)) {
             (decision, Ok(())) => decision,
             (_, Err(error)) => refuse_without_id(error.code),
         }
@@ -67,7 +67,7 @@ impl Groups {
     fn sync(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, sync: SyncGroup) -> GroupDecision {
         let id = sync.group_id.clone();
         match self.check_group_exists(&id) {
-            Ok(()) => self.on_group(ctx, &id, |group, context| match &mut group.members {
+            Ok(()) => self.change_existing_group(ctx, &id, |group, context| match &mut group.members {
                 GroupMembership::Classic(group) => group.sync(context, from, sync),
                 GroupMembership::Consumer(group) => {
                     let result = group.classic_sync(context, sync).unwrap_or_else(SyncResult::refusal);
@@ -81,7 +81,7 @@ impl Groups {
 
     fn heartbeat(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, heartbeat: &Heartbeat) -> GroupDecision {
         match self.check_group_exists(&heartbeat.group_id) {
-            Ok(()) => self.on_group(ctx, &heartbeat.group_id, |group, context| {
+            Ok(()) => self.change_existing_group(ctx, &heartbeat.group_id, |group, context| {
                 let error = match &mut group.members {
                     GroupMembership::Classic(group) => group.heartbeat(context, heartbeat),
                     GroupMembership::Consumer(group) => group.classic_heartbeat(context, heartbeat),
@@ -99,7 +99,7 @@ impl Groups {
         let unknown = |leave: LeaveGroup| leave.members.into_iter().map(LeftMember::unknown).collect();
         let id = leave.group_id.clone();
         match self.check_group_exists(&id) {
-            Ok(()) => self.on_group(ctx, &id, |group, context| {
+            Ok(()) => self.change_existing_group(ctx, &id, |group, context| {
                 let members = match &mut group.members {
                     GroupMembership::Classic(group) => group.leave(context, leave.members),
                     // Members cannot leave while the removal of inconsistent members is pending.

@@ -25,8 +25,9 @@ impl Groups {
                 }
                 let id = heartbeat.member.group_id.clone();
                 let is_new = !self.groups.contains_key(&heartbeat.member.group_id);
-                let (mut decision, result) = self
-                    .change(ctx, &id, |group, context| group.consumer_heartbeat(context, heartbeat, is_new));
+                let (mut decision, result) = self.change_group(ctx, &id, |group, context| {
+                    group.consumer_heartbeat(context, heartbeat, is_new)
+                });
                 decision.responses.push((from, GroupResponse::ConsumerHeartbeat(result)));
                 decision
             }
@@ -34,14 +35,14 @@ impl Groups {
                 Decision::answer(from, GroupResponse::ConsumerDescribe(self.describe_consumers(&group.0)))
             }
             ConsumerCommand::Assigned(assigned) => {
-                self.on_group(ctx, &assigned.group_id.clone(), |group, context| {
+                self.change_existing_group(ctx, &assigned.group_id.clone(), |group, context| {
                     if let GroupMembership::Consumer(group) = &mut group.members {
                         group.apply_computed_assignment(context, assigned);
                     }
                 })
             }
             ConsumerCommand::Resolved(resolved) => {
-                self.on_group(ctx, &resolved.group_id.clone(), |group, context| {
+                self.change_existing_group(ctx, &resolved.group_id.clone(), |group, context| {
                     if let GroupMembership::Consumer(group) = &mut group.members {
                         group.resolved(context, resolved);
                     }

@@ -36,20 +36,22 @@ impl Groups {
                 .growth_of_heartbeat(&heartbeat.member, &|| {
                     heartbeat.topology.as_deref().map_or(0, topology_memory)
                 }),
-            Command::Share(ShareCommand::AlterOffsets(alter)) => self.if_new(&alter.group_id, &|| 0),
+            Command::Share(ShareCommand::AlterOffsets(alter)) => {
+                self.size_if_new_group(&alter.group_id, &|| 0)
+            }
             Command::Offsets(OffsetsCommand::Commit(commit)) => self.growth_of_commit(commit),
             Command::Offsets(OffsetsCommand::TxnCommit(txn)) => self.growth_of_commit(&txn.commit),
-            Command::Offsets(OffsetsCommand::Copy(copy)) => self.growth_of_commit(&copy.commit),
+            Command::Offsets(OffsetsCommand::CommitMirrored(copy)) => self.growth_of_commit(&copy.commit),
             _ => 0,
         }
     }
 
     fn growth_of_commit(&self, commit: &OffsetCommit) -> usize {
-        self.if_new(&commit.group_id, &|| first_commit_memory(commit))
+        self.size_if_new_group(&commit.group_id, &|| first_commit_memory(commit))
     }
 
     fn growth_of_join(&self, join: &JoinGroup) -> usize {
-        self.if_new(&join.group_id, &|| {
+        self.size_if_new_group(&join.group_id, &|| {
             // The client id counts twice, because the member id begins with it.
             let names = 2 * memory::text(&join.client_id) + memory::texts(&join.group_instance_id);
             MEMBER_MAPS + MEMBER + names + memory::protocols(&join.protocols)
@@ -62,14 +64,14 @@ impl Groups {
         if !member.joins() {
             return 0;
         }
-        self.if_new(&member.group_id, &|| {
+        self.size_if_new_group(&member.group_id, &|| {
             let ids = memory::text(&member.member_id) + memory::texts(&member.instance_id);
             MEMBER_MAPS + MEMBER + ids + memory::text(&member.client_id) + subscription()
         })
     }
 
     /// Returns the bytes of a group with this content, or 0 if the group exists.
-    fn if_new(&self, group: &str, content: &dyn Fn() -> usize) -> usize {
+    fn size_if_new_group(&self, group: &str, content: &dyn Fn() -> usize) -> usize {
         if self.groups.contains_key(group) { 0 } else { GROUP + memory::text(group) + content() }
     }
 }

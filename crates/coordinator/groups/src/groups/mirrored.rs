@@ -59,7 +59,7 @@ impl Groups {
             let results = topic
                 .partitions
                 .iter()
-                .map(|one| commit_mirrored_offset(&mut context, group, request, topic, one));
+                .map(|partition| commit_mirrored_offset(&mut context, group, request, topic, partition));
             errors.push(results.collect());
         }
         if !context.records.is_empty() {

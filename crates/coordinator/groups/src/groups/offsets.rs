@@ -25,7 +25,7 @@ impl Groups {
             OffsetsCommand::Fetch(fetch) => {
                 Decision::answer(from, GroupResponse::OffsetFetch(self.fetch(&fetch)))
             }
-            OffsetsCommand::Positions(FetchBackupOffsets(id)) => {
+            OffsetsCommand::FetchForBackup(FetchBackupOffsets(id)) => {
                 let topics =
                     self.groups.get(&id).map(|group| group.offsets.fetch_for_backup()).unwrap_or_default();
                 Decision::answer(
@@ -34,8 +34,8 @@ impl Groups {
                 )
             }
             OffsetsCommand::Delete(delete) => self.delete_offsets(ctx, from, &delete),
-            OffsetsCommand::Copy(copy) => self.commit_mirrored_offsets(ctx, from, &copy),
-            OffsetsCommand::Lower(lower) => self.cap_mirrored_offsets(ctx, from, &lower),
+            OffsetsCommand::CommitMirrored(copy) => self.commit_mirrored_offsets(ctx, from, &copy),
+            OffsetsCommand::CapMirrored(request) => self.cap_mirrored_offsets(ctx, from, &request),
         }
     }
 

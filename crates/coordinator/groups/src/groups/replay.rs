@@ -30,8 +30,8 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenTransactions {
     by_producer: HashMap<ProducerId, HashMap<OffsetKey, PendingOffset>>,
-    /// Number of offset commits seen in the log so far. It orders the commits: [`PendingOffset::at`] is its
-    /// value when that offset was written.
+    /// Number of offset commits seen in the log so far. It orders the commits:
+    /// [`PendingOffset::commit_order`] is its value when that offset was written.
     commit_count: u64,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct OpenTransactions {
 #[derive(Clone, Debug)]
 struct PendingOffset {
     /// The position of the commit in log order. A later commit has a higher number.
-    at: u64,
+    commit_order: u64,
     /// `None` if a later offset was committed before the transaction ended.
     value: Option<CommittedOffset>,
 }
@@ -70,14 +70,14 @@ impl OpenTransactions {
         value: CommittedOffset,
     ) -> Option<PendingOffset> {
         self.commit_count += 1;
-        let pending = PendingOffset { at: self.commit_count, value: Some(value) };
+        let pending = PendingOffset { commit_order: self.commit_count, value: Some(value) };
         self.by_producer.entry(producer).or_default().insert(key, pending)
     }
 
-    /// Drops offsets of open transactions that were written before the committed offset at `at`.
-    fn supersede(&mut self, key: &OffsetKey, at: u64) {
+    /// Drops offsets of open transactions that were written before the committed offset at `commit_order`.
+    fn supersede(&mut self, key: &OffsetKey, commit_order: u64) {
         let open = self.by_producer.values_mut().filter_map(|offsets| offsets.get_mut(key));
-        open.filter(|pending| pending.at < at).for_each(|pending| pending.value = None);
+        open.filter(|pending| pending.commit_order < commit_order).for_each(|pending| pending.value = None);
     }
 
     /// Drops the offsets that open transactions have for this partition. Returns how many there were.
@@ -164,18 +164,18 @@ impl Groups {
             if let Some(value) = pending.value
                 && committed
             {
-                self.replay_commit(key, pending.at, value);
+                self.replay_commit(key, pending.commit_order, value);
             }
             self.remove_if_empty(&group);
         }
     }
 
-    /// Stores a committed offset whose position in log order is `at`.
-    fn replay_commit(&mut self, key: OffsetKey, at: u64, value: CommittedOffset) {
+    /// Stores a committed offset whose position in log order is `commit_order`.
+    fn replay_commit(&mut self, key: OffsetKey, commit_order: u64, value: CommittedOffset) {
         let offsets = &mut self.group_or_new(&key.0).offsets;
         offsets.set(&key.1, key.2, value);
         if offsets.is_unstable(&key.1, key.2) {
-            self.open_transactions.supersede(&key, at);
+            self.open_transactions.supersede(&key, commit_order);
         }
     }
 
@@ -186,12 +186,12 @@ impl Groups {
 
     /// Removes a committed offset, and those of open transactions for the same partition.
     pub(crate) fn remove_offset(&mut self, key: &OffsetKey) {
-        let Some(entry) = self.groups.get_mut(&key.0) else { return };
-        entry.offsets.remove(&key.1, key.2);
-        if entry.offsets.is_unstable(&key.1, key.2) {
+        let Some(group) = self.groups.get_mut(&key.0) else { return };
+        group.offsets.remove(&key.1, key.2);
+        if group.offsets.is_unstable(&key.1, key.2) {
             // Lower the partition's count of open transactions once for each offset that was dropped.
             for _ in 0..self.open_transactions.forget(key) {
-                entry.offsets.mark_unstable(&key.1, key.2, false);
+                group.offsets.mark_unstable(&key.1, key.2, false);
             }
         }
     }

@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Delay in milliseconds before writing the missing tombstones is retried.
-const REPAIR_PAUSE_MS: i64 = 5_000;
+const TOMBSTONE_RETRY_MS: i64 = 5_000;
 
 /// The undo log of the latest decision, which is used if the log refuses the decision's records.
 #[derive(Clone, Debug, Default)]
@@ -72,8 +72,8 @@ impl UndoJournal {
             )
         });
         // The members whose current assignment is restored, and whose timers may have been canceled.
-        let mut ids = Vec::new();
-        let mut is_restored = false;
+        let mut restored_member_ids = Vec::new();
+        let mut is_type_restored = false;
         for (_, undo) in undone.into_iter().rev() {
             match undo {
                 Undo::Apply(record) => {
@@ -81,14 +81,14 @@ impl UndoJournal {
                     | Record::Streams(_, ModernRecord::Current(id, _))
                     | Record::Share(_, ModernRecord::Current(id, _)) = &record
                     {
-                        ids.push(id.clone());
+                        restored_member_ids.push(id.clone());
                     }
                     group.members.apply(record);
                 }
                 Undo::Restore => {
                     let members = self.replaced.pop().expect("each change of type has kept the members");
                     mem::replace(&mut group.members, members).stop(context);
-                    is_restored = true;
+                    is_type_restored = true;
                 }
                 Undo::Remove => {
                     group.members.stop(context);
@@ -99,7 +99,7 @@ impl UndoJournal {
             }
         }
         match &mut group.members {
-            members if is_restored => {
+            members if is_type_restored => {
                 members.start_timers(context);
                 // A consumer group is restored after a failed downgrade to a classic group. The downgrade
                 // canceled the timer that removes members with contradictory records, so set it again if
@@ -109,9 +109,13 @@ impl UndoJournal {
                 }
                 group.schedule_expiry(context);
             }
-            GroupMembership::Consumer(group) if !is_metadata_only => group.resume(context, &ids),
-            GroupMembership::Streams(group) if !is_metadata_only => group.resume(context, &ids),
-            GroupMembership::Share(group) if !is_metadata_only => group.resume(context, &ids),
+            GroupMembership::Consumer(group) if !is_metadata_only => {
+                group.resume(context, &restored_member_ids)
+            }
+            GroupMembership::Streams(group) if !is_metadata_only => {
+                group.resume(context, &restored_member_ids)
+            }
+            GroupMembership::Share(group) if !is_metadata_only => group.resume(context, &restored_member_ids),
             _ => {}
         }
     }
@@ -131,9 +135,10 @@ impl Groups {
             .extend(decision.responses.into_iter().map(|(token, response)| (token, response.failed(error))));
         if let Some(missing) = self.journal.missing_tombstones.take() {
             self.missing_tombstones.insert(self.journal.group.clone(), missing);
-            context
-                .timers
-                .set(Timer::MissingTombstones(self.journal.group.clone()), context.after(REPAIR_PAUSE_MS));
+            context.timers.set(
+                Timer::MissingTombstones(self.journal.group.clone()),
+                context.deadline_in(TOMBSTONE_RETRY_MS),
+            );
             return context.finish();
         }
         if !self.journal.undo.is_empty() {
@@ -170,9 +175,9 @@ impl Groups {
         };
         if error == ErrorCode::UNKNOWN_SERVER_ERROR && decision.records.iter().any(is_large) {
             match self.groups.get_mut(&self.journal.group).map(|group| &mut group.members) {
-                Some(GroupMembership::Consumer(group)) => group.pause(&context),
-                Some(GroupMembership::Streams(group)) => group.pause(&context),
-                Some(GroupMembership::Share(group)) => group.pause(&context),
+                Some(GroupMembership::Consumer(group)) => group.pause_reconciliation(&context),
+                Some(GroupMembership::Streams(group)) => group.pause_reconciliation(&context),
+                Some(GroupMembership::Share(group)) => group.pause_reconciliation(&context),
                 _ => {}
             }
         }
@@ -202,7 +207,7 @@ impl Groups {
         if matches!(members, Some(GroupMembership::Classic(it)) if !matches!(it.state, ClassicGroupState::Stable | ClassicGroupState::Empty))
         {
             // Retry later, because the state of an unfinished rebalance must not be written to the log.
-            context.timers.set(Timer::MissingTombstones(id.clone()), context.after(REPAIR_PAUSE_MS));
+            context.timers.set(Timer::MissingTombstones(id.clone()), context.deadline_in(TOMBSTONE_RETRY_MS));
         } else if let Some(missing) = self.missing_tombstones.remove(id).filter(|missing| !missing.is_empty())
         {
             context.log_lines.push(format!(

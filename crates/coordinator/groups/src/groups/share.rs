@@ -66,14 +66,14 @@ impl Groups {
                     PendingAdminRequest { from, request: AdminRequest::DeleteOffsets(topics) },
                 ),
             ShareCommand::Assigned(assigned) => {
-                self.on_group(ctx, &assigned.group_id.clone(), |group, context| {
+                self.change_existing_group(ctx, &assigned.group_id.clone(), |group, context| {
                     group.on_share(context, |group, context| {
                         group.apply_computed_assignment(context, assigned)
                     });
                 })
             }
             ShareCommand::StateChanged(result) => {
-                self.on_group(ctx, &result.group_id.clone(), |group, context| {
+                self.change_existing_group(ctx, &result.group_id.clone(), |group, context| {
                     group.on_share(context, |group, context| group.finish_job(context, result));
                 })
             }
@@ -120,7 +120,7 @@ impl Groups {
             Ok(())
         };
         // Only the decision is needed, because `create` cannot fail.
-        self.change(ctx, &group_id, create).0
+        self.change_group(ctx, &group_id, create).0
     }
 
     /// Queues an admin request in its share group, where it waits until earlier jobs have finished.
@@ -133,7 +133,7 @@ impl Groups {
         if let Err(error) = self.share_group(id) {
             return Decision::answer(pending.from, pending.request.refusal(error));
         }
-        self.on_group(ctx, id, |group, context| {
+        self.change_existing_group(ctx, id, |group, context| {
             group.on_share(context, |group, context| group.enqueue(context, pending))
         })
     }
@@ -151,7 +151,7 @@ impl Groups {
         }
         let is_new = !self.groups.contains_key(&heartbeat.member.group_id);
         let (mut decision, result) =
-            self.change(ctx, &heartbeat.member.group_id, |group: &mut Group, context| {
+            self.change_group(ctx, &heartbeat.member.group_id, |group: &mut Group, context| {
                 group.open_modern(context, GroupType::Share, &heartbeat.member, is_new)?;
                 match &mut group.members {
                     GroupMembership::Share(group) => group.heartbeat(context, from, heartbeat),
@@ -166,20 +166,20 @@ impl Groups {
 }
 
 impl Group {
-    /// Runs `rule` on a share group. Then starts the next job for the share coordinators, and completes the
-    /// delayed joins that no longer need to wait. Deletes the group if a DeleteGroups request has no state
-    /// left to delete.
+    /// Runs `handle_event` on a share group. Then starts the next job for the share coordinators, and
+    /// completes the delayed joins that no longer need to wait. Deletes the group if a DeleteGroups request
+    /// has no state left to delete.
     fn on_share(
         &mut self,
         context: &mut DecisionContext<'_, '_>,
-        rule: impl FnOnce(&mut ShareGroup, &mut DecisionContext<'_, '_>),
+        handle_event: impl FnOnce(&mut ShareGroup, &mut DecisionContext<'_, '_>),
     ) {
         let GroupMembership::Share(group) = &mut self.members else { return };
-        rule(group, context);
+        handle_event(group, context);
         match group.advance(context) {
-            Some(deleter) => {
+            Some(delete_request) => {
                 let error = self.delete(context);
-                context.respond(deleter, GroupResponse::Done(error));
+                context.respond(delete_request, GroupResponse::Done(error));
             }
             // `false`: the delay has not expired, so joins whose partitions are not ready keep waiting.
             None => group.answer_joins(context, false),
@@ -191,7 +191,7 @@ impl Group {
             if *timer == ModernTimer::DelayedJoins {
                 // `true`: the delay has expired, so respond even if the partitions are not ready.
                 group.answer_joins(context, true);
-            } else if let Some((ids, reason)) = group.overdue(context, timer) {
+            } else if let Some((ids, reason)) = group.overdue_members(context, timer) {
                 group.remove(context, &ids, reason);
             }
         });

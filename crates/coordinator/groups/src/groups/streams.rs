@@ -24,7 +24,7 @@ impl Groups {
                 }
                 let id = &heartbeat.member.group_id;
                 let is_new = !self.groups.contains_key(&heartbeat.member.group_id);
-                let (mut decision, result) = self.change(ctx, id, |group, context| {
+                let (mut decision, result) = self.change_group(ctx, id, |group, context| {
                     group.open_modern(context, GroupType::Streams, &heartbeat.member, is_new)?;
                     match &mut group.members {
                         GroupMembership::Streams(group) => group.on_heartbeat(context, &heartbeat, is_new),
@@ -44,7 +44,7 @@ impl Groups {
                 Decision::answer(from, GroupResponse::DescriptionUpdate(stored))
             }
             StreamsCommand::Assigned(assigned) => {
-                self.on_group(ctx, &assigned.group_id.clone(), |group, context| {
+                self.change_existing_group(ctx, &assigned.group_id.clone(), |group, context| {
                     if let GroupMembership::Streams(group) = &mut group.members {
                         group.apply_computed_assignment(context, assigned);
                     }

@@ -121,23 +121,23 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         }
         self.check_heartbeat_member(member)?;
         let current = self.current(&member.member_id);
-        let sent = member.member_epoch;
+        let sent_epoch = member.member_epoch;
         // Accept the previous epoch, because the response with the new epoch may have been lost.
-        let has_missed_response = sent == current.previous_epoch
-            && sent < current.epoch
+        let has_missed_response = sent_epoch == current.previous_epoch
+            && sent_epoch < current.epoch
             && owned.is_some_and(|owned| owned.iter().all(|item| current.assigned.contains_key(item)));
-        if sent == current.epoch || has_missed_response {
+        if sent_epoch == current.epoch || has_missed_response {
             return Ok(());
         }
-        let previous = match K::TYPE == GroupType::Share && sent < current.epoch {
+        let previous = match K::TYPE == GroupType::Share && sent_epoch < current.epoch {
             true => format!(", and it does not match the previous member epoch ({})", current.previous_epoch),
             false => String::new(),
         };
         let message = format!(
-            "The {} group member has a {} member epoch ({sent}) than the one known by the group coordinator \
+            "The {} group member has a {} member epoch ({sent_epoch}) than the one known by the group coordinator \
              ({}){previous}. The member must abandon all its partitions and rejoin.",
             K::TYPE.name(),
-            if sent > current.epoch { "greater" } else { "smaller" },
+            if sent_epoch > current.epoch { "greater" } else { "smaller" },
             current.epoch
         );
         Err(ApiError::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
@@ -168,13 +168,15 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         protocol: JoinProtocol,
     ) -> Result<(), ApiError> {
         self.check_size(context, member)?;
-        let new = &member.member_id;
-        let old = self.static_member(member.instance_id.as_ref()).filter(|old| *old != new);
-        let Some((old, member_metadata)) = old.and_then(|old| self.member_metadata.get_key_value(old)) else {
+        let new_id = &member.member_id;
+        let old_id = self.static_member(member.instance_id.as_ref()).filter(|old_id| *old_id != new_id);
+        let Some((old_id, member_metadata)) =
+            old_id.and_then(|old_id| self.member_metadata.get_key_value(old_id))
+        else {
             return Ok(());
         };
-        let current = self.current(old);
-        let old = old.clone();
+        let current = self.current(old_id);
+        let old_id = old_id.clone();
         let member_metadata = member_metadata.clone();
         // The instance id is free if its member has left temporarily. A member that uses the classic protocol
         // may be replaced at any time.
@@ -182,31 +184,33 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             current.epoch == STATIC_LEAVE_EPOCH || K::classic_session_ms(&member_metadata).is_some();
         if !is_released && protocol == JoinProtocol::Heartbeat {
             let message = format!(
-                "Static member {new} with instance id {} cannot join the group because the instance id is owned by \
-                 {old} member.",
+                "Static member {new_id} with instance id {} cannot join the group because the instance id is owned by \
+                 {old_id} member.",
                 member.instance_id.as_deref().unwrap_or_default()
             );
             return Err(ApiError::new(ErrorCode::UNRELEASED_INSTANCE_ID, message));
         }
-        if self.member_metadata.contains_key(new) {
-            self.remove(context, std::slice::from_ref(new), "it has joined with another instance id");
+        if self.member_metadata.contains_key(new_id) {
+            self.remove(context, std::slice::from_ref(new_id), "it has joined with another instance id");
         }
-        context.log_lines.push(format!("Static member {new} replaces member {old} in group {}", self.id));
-        let target = self.targets.get(&old).cloned().unwrap_or_default();
+        context
+            .log_lines
+            .push(format!("Static member {new_id} replaces member {old_id} in group {}", self.id));
+        let target = self.targets.get(&old_id).cloned().unwrap_or_default();
         let current = CurrentAssignment {
             epoch: JOIN_EPOCH,
             previous_epoch: JOIN_EPOCH,
             ..CurrentAssignment::clone(&current)
         };
-        self.erase(context, &old);
+        self.erase_member(context, &old_id);
         // The new member id inherits all three records of the old one.
-        self.put(context, ModernRecord::Member(new.clone(), Some(member_metadata)));
-        self.put(context, ModernRecord::Target(new.clone(), Some(target)));
-        self.put(context, ModernRecord::Current(new.clone(), Some(Arc::new(current))));
+        self.write_record(context, ModernRecord::Member(new_id.clone(), Some(member_metadata)));
+        self.write_record(context, ModernRecord::Target(new_id.clone(), Some(target)));
+        self.write_record(context, ModernRecord::Current(new_id.clone(), Some(Arc::new(current))));
         // Check whether the log has lost the record of the target that the new member inherits. The
         // consistency check after loading misses this for a static member that has left temporarily, because
         // its epoch is -2 and it therefore never counts as reconciled.
-        self.replace_lost_target(context, new);
+        self.replace_lost_target(context, new_id);
         // A running assignment computation still uses the old member id.
         self.is_job_stale = true;
         Ok(())
@@ -214,7 +218,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
 
     /// Updates the member's metadata from a heartbeat; `change` updates the type-specific part. If the
     /// metadata has changed, returns the previous value, which is empty for a new member.
-    pub(crate) fn update(
+    pub(crate) fn update_member_metadata(
         &mut self,
         context: &mut DecisionContext<'_, '_>,
         member: &MemberHeartbeat,
@@ -240,7 +244,10 @@ impl<K: GroupTypeRules> ModernGroup<K> {
                 self.id
             ));
         }
-        self.put(context, ModernRecord::Member(member.member_id.clone(), Some(Arc::new(member_metadata))));
+        self.write_record(
+            context,
+            ModernRecord::Member(member.member_id.clone(), Some(Arc::new(member_metadata))),
+        );
         Some(former.unwrap_or_default())
     }
 
@@ -284,7 +291,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         // assignment epochs.
         current.assigned.values_mut().for_each(|epoch| *epoch = JOIN_EPOCH);
         context.log_lines.push(format!("Static member {id} has temporarily left group {}", self.id));
-        self.put(context, ModernRecord::Current(id.clone(), Some(Arc::new(current))));
+        self.write_record(context, ModernRecord::Current(id.clone(), Some(Arc::new(current))));
         Ok(false)
     }
 
@@ -292,14 +299,14 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     pub(crate) fn remove(&mut self, context: &mut DecisionContext<'_, '_>, ids: &[Arc<str>], reason: &str) {
         for id in ids {
             context.log_lines.push(format!("Removing member {id} from group {}, because {reason}", self.id));
-            self.erase(context, id);
+            self.erase_member(context, id);
         }
         let topics_hash = K::clean_up(self, context, ids);
         let metadata = self.epoch.as_ref().map(|epoch| epoch.metadata.clone()).unwrap_or_default();
         self.bump_epoch(context, topics_hash, metadata);
         // An empty group needs no assignor run, so its empty target assignment takes the new epoch at once.
         if self.is_empty() {
-            self.put(
+            self.write_record(
                 context,
                 ModernRecord::TargetEpoch(Some(TargetEpoch { epoch: self.group_epoch(), computed_at_ms: 0 })),
             );
@@ -309,8 +316,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// Writes a member's tombstones and cancels its timers, without bumping the group epoch.
-    fn erase(&mut self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
-        Self::member_tombstones(id).into_iter().for_each(|tombstone| self.put(context, tombstone));
+    fn erase_member(&mut self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+        Self::member_tombstones(id).into_iter().for_each(|tombstone| self.write_record(context, tombstone));
         self.cancel_timers(context, id);
     }
 }

@@ -72,11 +72,11 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         // target changes.
         let next = if is_paused
             || self.is_reconciled(&current)
-            || step.owns_any(&current.revoking, &current.assigned)
+            || step.may_still_own_any(&current.revoking, &current.assigned)
         {
             if resubscribed { step.without_dropped_topics() } else { None }
         } else {
-            Some(step.next())
+            Some(step.next_assignment())
         };
         let Some(next) = next.filter(|next| *next != *current) else { return false };
         debug_assert!(step.takes_only_free(&next), "member {id} gets a partition that another one still has");
@@ -87,7 +87,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             }
         }
         let changed = next.assigned != current.assigned;
-        self.put(context, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
+        self.write_record(context, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
         changed
     }
 
@@ -115,7 +115,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
 impl<K: GroupTypeRules> ReconcileStep<'_, K> {
     /// True if the member may still be using one of the `revoking` partitions. If a response was lost, the
     /// member may report a Streams task in its previous role, which counts too.
-    fn owns_any(
+    fn may_still_own_any(
         &self,
         revoking: &BTreeMap<K::Assignable, i32>,
         assigned: &BTreeMap<K::Assignable, i32>,
@@ -149,7 +149,7 @@ impl<K: GroupTypeRules> ReconcileStep<'_, K> {
         if next.assigned.len() == self.current.assigned.len() {
             return None;
         }
-        if self.owns_any(&revoking, &next.assigned) {
+        if self.may_still_own_any(&revoking, &next.assigned) {
             next.state = MemberState::Unrevoked;
             next.revoking = revoking;
         }
@@ -158,7 +158,7 @@ impl<K: GroupTypeRules> ReconcileStep<'_, K> {
 
     /// Returns the member's next assignment. It keeps its epoch while it has partitions to revoke, and
     /// otherwise moves to the target epoch with those partitions of its target that are free.
-    fn next(&self) -> CurrentAssignment<K> {
+    fn next_assignment(&self) -> CurrentAssignment<K> {
         let target = self.group.targets.get(self.id).into_iter().flat_map(|target| target.iter());
         let target: Vec<&K::Assignable> = target.filter(|item| self.is_subscribed(item)).collect();
         let in_target = |item: &K::Assignable| target.binary_search_by(|it| (*it).cmp(item)).is_ok();
@@ -174,7 +174,7 @@ impl<K: GroupTypeRules> ReconcileStep<'_, K> {
         let (blocked, free): (Vec<_>, Vec<_>) =
             missing.partition(|item| K::must_wait(self.group, self.id, item));
         let previous_epoch = self.current.epoch;
-        if self.owns_any(&revoking, &assigned) {
+        if self.may_still_own_any(&revoking, &assigned) {
             // An active task that becomes a standby is assigned in its new role right away, so that it keeps
             // its local state too.
             let is_demoted =

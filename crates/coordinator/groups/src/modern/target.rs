@@ -43,7 +43,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         metadata: K::Metadata,
     ) {
         let epoch = self.group_epoch().saturating_add(1);
-        self.put(context, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata })));
+        self.write_record(context, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata })));
     }
 
     /// Bumps the group epoch if the member owns a subscribed partition that is in no member's target. That
@@ -53,21 +53,21 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         let Some(member_metadata) = self.member_metadata.get(id) else { return };
         let current = self.current(id);
         let own_target = self.targets.get(id).cloned().unwrap_or_default();
-        let mut extra = BTreeSet::new();
+        let mut untargeted = BTreeSet::new();
         for item in current.assigned.keys().filter(|item| !own_target.contains(*item)) {
             if K::is_exclusive(item)
                 && K::is_subscribed(&self.type_state, &context.cluster.image, member_metadata, item)
             {
-                extra.insert(item);
+                untargeted.insert(item);
             }
         }
-        if extra.is_empty() || self.group_epoch() > self.target_epoch() {
+        if untargeted.is_empty() || self.group_epoch() > self.target_epoch() {
             return;
         }
         for item in self.targets.values().flat_map(|target| target.iter()) {
-            extra.remove(item);
+            untargeted.remove(item);
         }
-        if !extra.is_empty() {
+        if !untargeted.is_empty() {
             let topics_hash = self.topics_hash();
             let metadata = self.epoch.as_ref().map(|epoch| epoch.metadata.clone()).unwrap_or_default();
             self.bump_epoch(context, topics_hash, metadata);
@@ -114,7 +114,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         let epoch = self.group_epoch();
         let members = self.members();
         let job = (context.ctx.rng)();
-        let run = move || {
+        let compute_assignment = move || {
             let targets = members.iter().zip(assign(&members));
             // An unchanged target shares the allocation of the previous one.
             let targets = targets.map(|(member, items)| match items == *member.target {
@@ -126,9 +126,9 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         self.assignment_job = Some(job);
         self.is_job_stale = false;
         if size > MAX_INLINE_ASSIGNMENT_SIZE && may_offload {
-            context.work.push(Work::compute(move || K::command(run())));
+            context.work.push(Work::compute(move || K::command(compute_assignment())));
         } else {
-            self.apply_computed_assignment(context, run());
+            self.apply_computed_assignment(context, compute_assignment());
         }
     }
 
@@ -148,10 +148,10 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         let members = assigned.targets.len();
         for (id, target) in assigned.targets {
             if self.member_metadata.contains_key(&id) && self.targets.get(&id) != Some(&target) {
-                self.put(context, ModernRecord::Target(id, Some(target)));
+                self.write_record(context, ModernRecord::Target(id, Some(target)));
             }
         }
-        self.put(
+        self.write_record(
             context,
             ModernRecord::TargetEpoch(Some(TargetEpoch { epoch, computed_at_ms: context.wall_ms() })),
         );

@@ -1,5 +1,5 @@
 //! The timers that remove members from consumer, Streams and share groups. When one fires, the group calls
-//! [`ModernGroup::overdue`] to learn which members it must remove.
+//! [`ModernGroup::overdue_members`] to learn which members it must remove.
 //!
 //! - `Session`: the member has sent no heartbeat in time.
 //! - `Rebalance`: the member has not revoked its partitions in time or, if it uses the classic protocol, has
@@ -40,14 +40,16 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     pub(crate) fn restart_session(&self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
         let classic = self.member_metadata.get(id).and_then(|metadata| K::classic_session_ms(metadata));
         let timeout_ms = classic.unwrap_or_else(|| self.session_timeout_ms(context));
-        context.timers.set(self.timer(ModernTimer::Session(id.clone())), context.after(timeout_ms.into()));
+        context
+            .timers
+            .set(self.timer(ModernTimer::Session(id.clone())), context.deadline_in(timeout_ms.into()));
     }
 
     /// Starts the member's rebalance timeout, unless it runs already.
     pub(crate) fn start_rebalance_timer(&self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
         let timer = self.timer(ModernTimer::Rebalance(id.clone()));
         if let (Some(metadata), None) = (self.member_metadata.get(id), context.timers.get(&timer)) {
-            context.timers.set(timer, context.after(metadata.rebalance_timeout_ms.into()));
+            context.timers.set(timer, context.deadline_in(metadata.rebalance_timeout_ms.into()));
         }
     }
 
@@ -62,7 +64,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
 
     /// Starts the timers of all members, after they were loaded, converted or restored.
     pub(crate) fn start_timers(&mut self, context: &mut DecisionContext<'_, '_>) {
-        let ids: Vec<Arc<str>> = self.ids().into_iter().cloned().collect();
+        let ids: Vec<Arc<str>> = self.member_ids().into_iter().cloned().collect();
         self.resume(context, &ids);
     }
 
@@ -81,7 +83,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             if !self.current(id).revoking.is_empty() && context.timers.get(&timer).is_none() {
                 let timeout_ms =
                     self.member_metadata.get(id).map_or(0, |metadata| metadata.rebalance_timeout_ms);
-                context.timers.set(timer, context.after(timeout_ms.max(RETRY_MS).into()));
+                context.timers.set(timer, context.deadline_in(timeout_ms.max(RETRY_MS).into()));
             }
         }
     }
@@ -95,12 +97,12 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Stops handing out partitions for a while, because a member's assignment was too large for the log.
     /// Otherwise every heartbeat would build the same large record again, and block the other groups of this
     /// `__consumer_offsets` partition meanwhile.
-    pub(crate) fn pause(&mut self, context: &DecisionContext<'_, '_>) {
-        self.paused_until = Some(context.after(PAUSE_MS));
+    pub(crate) fn pause_reconciliation(&mut self, context: &DecisionContext<'_, '_>) {
+        self.paused_until = Some(context.deadline_in(PAUSE_MS));
     }
 
     pub(crate) fn stop_timers(&self, context: &mut DecisionContext<'_, '_>) {
-        self.ids().into_iter().for_each(|id| self.cancel_timers(context, id));
+        self.member_ids().into_iter().for_each(|id| self.cancel_timers(context, id));
         for timer in [
             ModernTimer::Expulsion,
             ModernTimer::InitialDelay,
@@ -115,7 +117,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// epoch.
     pub(crate) fn expel_inconsistent(&self, context: &mut DecisionContext<'_, '_>) {
         if self.current_assignments.keys().any(|id| self.is_inconsistent(id)) {
-            context.timers.set(self.timer(ModernTimer::Expulsion), context.after(0));
+            context.timers.set(self.timer(ModernTimer::Expulsion), context.deadline_in(0));
         }
     }
 
@@ -169,12 +171,12 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         };
         // A member that is not reconciled may own partitions outside its target, because it has yet to revoke
         // them. But every member that owns partitions must have a target record.
-        let needs_all = self.is_reconciled(&current) || !self.targets.contains_key(id);
-        (needs_all && current.assigned.keys().any(is_extra)) || target.iter().any(is_taken)
+        let must_own_only_target = self.is_reconciled(&current) || !self.targets.contains_key(id);
+        (must_own_only_target && current.assigned.keys().any(is_extra)) || target.iter().any(is_taken)
     }
 
     /// Returns the members that must be removed because a timer has expired, sorted, and the reason.
-    pub(crate) fn overdue(
+    pub(crate) fn overdue_members(
         &self,
         context: &mut DecisionContext<'_, '_>,
         timer: &ModernTimer,
@@ -185,7 +187,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             ModernTimer::Session(_) | ModernTimer::Rebalance(_)
                 if self.check_no_expulsion(context).is_err() =>
             {
-                context.timers.set(self.timer(timer.clone()), context.after(RETRY_MS.into()));
+                context.timers.set(self.timer(timer.clone()), context.deadline_in(RETRY_MS.into()));
                 None
             }
             ModernTimer::Session(id) => {
@@ -203,7 +205,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
                     return None;
                 }
                 // Schedule a retry, because the log may refuse the removal.
-                context.timers.set(self.timer(ModernTimer::Expulsion), context.after(RETRY_MS.into()));
+                context.timers.set(self.timer(ModernTimer::Expulsion), context.deadline_in(RETRY_MS.into()));
                 Some((ids, "its stored assignment is inconsistent with the rest of the group"))
             }
             ModernTimer::InitialDelay | ModernTimer::DelayedJoins | ModernTimer::StateJob => None,

@@ -88,13 +88,13 @@ fn spread(tps: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>>
     let (Some(first), Some(last), false) = (tps.first(), tps.last(), previous.is_empty()) else {
         return taken;
     };
-    // Each partition has `sharing` slots. Every member fills `quota` slots, and `extras` members fill one
-    // more.
-    let sharing = previous.len().div_ceil(tps.len());
-    let slots = sharing * tps.len();
+    // Each partition has `members_per_partition` slots. Every member fills `quota` slots, and `extras`
+    // members fill one more.
+    let members_per_partition = previous.len().div_ceil(tps.len());
+    let slots = members_per_partition * tps.len();
     let quota = slots / previous.len();
     let mut extras = slots % previous.len();
-    let mut free_slots = vec![sharing; tps.len()];
+    let mut free_slots = vec![members_per_partition; tps.len()];
 
     // Members first keep previous partitions up to the quota, and then one more while extra slots are left.
     let index_of = |tp: &TopicPartitionId| tps.binary_search(tp).ok();
@@ -135,7 +135,8 @@ fn spread(tps: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>>
         (0..taken.len()).filter(|member| taken[*member].len() == quota).collect();
     // Each remaining slot goes to a member at the quota that does not have the partition yet.
     for index in free {
-        let position = turns.iter().position(|member| sharing == 1 || !taken[*member].contains(&index));
+        let position =
+            turns.iter().position(|member| members_per_partition == 1 || !taken[*member].contains(&index));
         if let Some(member) = position.and_then(|position| turns.remove(position)) {
             taken[member].push(index);
         }

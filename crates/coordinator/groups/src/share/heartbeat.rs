@@ -70,7 +70,7 @@ impl ShareGroup {
         // The heartbeat of a share group reports no owned partitions. Passing an empty set makes `admit`
         // always accept the previous member epoch, which a member sends if it has missed a response.
         self.admit(context, member, Some(&BTreeSet::new()))?;
-        let former = self.update(context, member, |topics| {
+        let former = self.update_member_metadata(context, member, |topics| {
             if let Some(new) = &heartbeat.topics {
                 *topics = new.clone();
             }
@@ -82,8 +82,8 @@ impl ShareGroup {
         } else {
             // If the member sends an old epoch, it has missed the response with its current assignment, for
             // example because the client had already abandoned that request, so send the assignment again.
-            let is_behind = member.member_epoch != self.current(id).epoch;
-            self.answer_member(context, from, id, heartbeat.topics.is_some() || is_behind);
+            let has_missed_response = member.member_epoch != self.current(id).epoch;
+            self.answer_member(context, from, id, heartbeat.topics.is_some() || has_missed_response);
         }
         Ok(())
     }
@@ -92,15 +92,15 @@ impl ShareGroup {
     /// changed. Also starts initializing the state of new partitions.
     fn bump_epoch_if_needed(&mut self, context: &mut DecisionContext<'_, '_>, needs_epoch: bool) {
         let version = Some(context.cluster.topics_version);
-        let seen = mem::replace(&mut self.topics_version, version);
-        if seen == version && !needs_epoch {
+        let checked_version = mem::replace(&mut self.topics_version, version);
+        if checked_version == version && !needs_epoch {
             return;
         }
-        let hash = self.type_state.hash(context);
-        // `seen` is `None` at the first check after the group was created, loaded or rolled back.
+        let hash = self.type_state.subscribed_topics_hash(context);
+        // `checked_version` is `None` at the first check after the group was created, loaded or rolled back.
         if needs_epoch
             || hash != self.topics_hash()
-            || (seen.is_none() && self.has_unassigned_partitions(&context.cluster.image))
+            || (checked_version.is_none() && self.has_unassigned_partitions(&context.cluster.image))
         {
             self.bump_epoch(context, hash, ());
         }
@@ -157,7 +157,7 @@ impl ShareGroup {
         self.restart_session(context, id);
         let timer = self.timer(ModernTimer::DelayedJoins);
         if context.timers.get(&timer).is_none() {
-            context.timers.set(timer, context.after(MAX_JOIN_DELAY_MS));
+            context.timers.set(timer, context.deadline_in(MAX_JOIN_DELAY_MS));
         }
         if let Some(earlier) = self.type_state.delayed_joins.insert(id.clone(), from) {
             // `true`: the response to a join always contains the assignment.
@@ -182,21 +182,21 @@ impl ShareGroup {
         }
     }
 
-    /// Reconciles the member and sends the response. If `is_full` is true, the response contains the
-    /// assignment even if it is unchanged.
+    /// Reconciles the member and sends the response. If `must_send_assignment` is true, the response contains
+    /// the assignment even if it is unchanged.
     fn answer_member(
         &mut self,
         context: &mut DecisionContext<'_, '_>,
         to: RequestToken,
         id: &Arc<str>,
-        is_full: bool,
+        must_send_assignment: bool,
     ) {
         self.assign_for(context, id);
         // A deleted topic is removed from the member's assignment even while the next target assignment is
         // delayed.
-        let may_lose_topics = is_full || self.target_epoch() < self.group_epoch();
+        let may_lose_topics = must_send_assignment || self.target_epoch() < self.group_epoch();
         let changed = self.reconcile(context, id, Some(&BTreeSet::new()), may_lose_topics);
-        let result = self.complete_heartbeat(context, id, changed || is_full);
+        let result = self.complete_heartbeat(context, id, changed || must_send_assignment);
         context.respond(to, GroupResponse::ShareHeartbeat(Ok(result)));
     }
 }

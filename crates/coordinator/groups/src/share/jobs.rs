@@ -130,7 +130,7 @@ impl ShareGroup {
         if !self.type_state.deleted.is_empty() {
             let mut state = StatePartitions::clone(&self.type_state.state_partitions());
             mem::take(&mut self.type_state.deleted).iter().for_each(|topic| state.forget(topic));
-            self.put(context, ModernRecord::Specific(Some(Arc::new(state))));
+            self.write_record(context, ModernRecord::Specific(Some(Arc::new(state))));
         }
         while self.type_state.job.is_none()
             && let Some(pending) = self.type_state.admin_requests.pop_front()
@@ -213,7 +213,7 @@ impl ShareGroup {
         if !has_new_epoch && !job.starts.is_empty() {
             self.raise_epoch(context, 1);
         }
-        self.put(context, ModernRecord::Specific(Some(Arc::new(state))));
+        self.write_record(context, ModernRecord::Specific(Some(Arc::new(state))));
         let state_epoch = self.group_epoch();
         let starts =
             job.starts.iter().map(|(tp, &start)| (*tp, StateChange::Initialize { state_epoch, start }));
@@ -236,7 +236,10 @@ impl ShareGroup {
     fn raise_epoch(&mut self, context: &mut DecisionContext<'_, '_>, step: i32) {
         let epoch = self.group_epoch().saturating_add(step);
         let topics_hash = self.topics_hash();
-        self.put(context, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
+        self.write_record(
+            context,
+            ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })),
+        );
     }
 
     /// Writes the result of a job to the log.
@@ -244,28 +247,28 @@ impl ShareGroup {
         let Some(job) = self.type_state.job.take_if(|job| job.id == result.job) else { return };
         let errors = result.errors;
         let before = self.type_state.state_partitions();
-        let failed: BTreeSet<TopicId> = errors.keys().map(|tp| tp.topic).collect_tree();
+        let failed_topics: BTreeSet<TopicId> = errors.keys().map(|tp| tp.topic).collect_tree();
         let mut state = StatePartitions::clone(&before);
         // A topic stays listed as deleting if its deletion failed or was not part of this job.
-        state.deleting.retain(|topic, _| failed.contains(topic) || !job.deletes.contains(topic));
+        state.deleting.retain(|topic, _| failed_topics.contains(topic) || !job.deletes.contains(topic));
         // The new partitions of a topic succeed or fail together. Otherwise the topic would count as
         // initialized, so that `start_own_job` would take the failed partitions for ones that were added to
         // the topic later, and would start them at offset 0.
         let has_failed = |tp: &TopicPartitionId| match job.is_alter_offsets() {
             true => errors.contains_key(tp),
-            false => failed.contains(&tp.topic),
+            false => failed_topics.contains(&tp.topic),
         };
         job.starts.keys().filter(|tp| !has_failed(tp)).for_each(|tp| state.end_initializing(*tp));
-        let has_more = state.initialized != before.initialized && !self.is_empty();
+        let has_partitions_to_assign = state.initialized != before.initialized && !self.is_empty();
         if state != *before {
-            self.put(context, ModernRecord::Specific(Some(Arc::new(state))));
+            self.write_record(context, ModernRecord::Specific(Some(Arc::new(state))));
         }
         if errors.values().any(|error| error.code == ErrorCode::FENCED_STATE_EPOCH) {
             // A share coordinator has a higher state epoch, which a deleted group with the same id has left
             // behind. The error does not include that epoch, so double the group epoch on each attempt until
             // it is high enough.
             self.raise_epoch(context, self.group_epoch().clamp(1, MAX_EPOCH_STEP));
-        } else if has_more && (self.is_assigning() || !self.waits_for_interval(context)) {
+        } else if has_partitions_to_assign && (self.is_assigning() || !self.waits_for_interval(context)) {
             // Bump the epoch so that the new partitions are assigned. This is unnecessary if an assignment is
             // still waiting for its interval, because that one will include them.
             self.raise_epoch(context, 1);
@@ -285,7 +288,7 @@ impl ShareGroup {
         context
             .log_lines
             .push(format!("Failed to change the state of partitions of share group {}: {error}", self.id));
-        context.timers.set(self.timer(ModernTimer::StateJob), context.after(pause_ms));
+        context.timers.set(self.timer(ModernTimer::StateJob), context.deadline_in(pause_ms));
     }
 
     /// Responds to the request that started the job, if there is one.
@@ -350,7 +353,7 @@ impl ShareGroup {
             && records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Specific(_))));
         let longest_ms = i64::from(context.config.share.initialize_retry_interval_ms);
         let pause_ms = if is_too_large { longest_ms } else { REFUSED_PAUSE_MS };
-        context.timers.set(self.timer(ModernTimer::StateJob), context.after(pause_ms));
+        context.timers.set(self.timer(ModernTimer::StateJob), context.deadline_in(pause_ms));
     }
 
     /// Resumes the deletions that a previous coordinator has begun. Its other unfinished jobs are restarted
@@ -358,7 +361,7 @@ impl ShareGroup {
     pub(crate) fn start_leading(&self, context: &mut DecisionContext<'_, '_>) {
         self.expel_inconsistent(context);
         if !self.type_state.state_partitions().deleting.is_empty() {
-            context.timers.set(self.timer(ModernTimer::StateJob), context.after(0));
+            context.timers.set(self.timer(ModernTimer::StateJob), context.deadline_in(0));
         }
     }
 
@@ -369,7 +372,7 @@ impl ShareGroup {
         let state = self.type_state.state_partitions();
         self.type_state.deleted.extend(deleted.iter().map(|topic| topic.id).filter(|id| state.has(id)));
         if !self.type_state.deleted.is_empty() {
-            context.timers.set(self.timer(ModernTimer::StateJob), context.after(0));
+            context.timers.set(self.timer(ModernTimer::StateJob), context.deadline_in(0));
         }
     }
 }

@@ -34,7 +34,7 @@ impl StreamsGroup {
             Description::Stored(_) | Description::Refused => false,
         };
         if should_request {
-            self.type_state.description = Description::Requested(context.after(ASK_AGAIN_MS));
+            self.type_state.description = Description::Requested(context.deadline_in(ASK_AGAIN_MS));
         }
         should_request
     }

@@ -131,7 +131,7 @@ impl StreamsGroup {
         let was_empty = self.is_empty();
         self.admit(context, &heartbeat.member, heartbeat.owned.as_ref())?;
         let before = self.member_metadata.get(id).cloned();
-        self.update(context, &heartbeat.member, |process| heartbeat.update(process));
+        self.update_member_metadata(context, &heartbeat.member, |process| heartbeat.update(process));
         let member_metadata = self.member_metadata[id].clone();
         if before
             .as_ref()
@@ -167,9 +167,10 @@ impl StreamsGroup {
         }
         // If the member's tasks differ from its assignment, it may have missed a response, so the assignment
         // is sent again.
-        let differs =
+        let has_other_tasks =
             heartbeat.owned.as_ref().is_some_and(|owned| !self.current(id).assigned.keys().eq(owned));
-        let member = self.complete_heartbeat(context, id, heartbeat.member.joins() || changed || differs);
+        let member =
+            self.complete_heartbeat(context, id, heartbeat.member.joins() || changed || has_other_tasks);
         let status = self.status(heartbeat, &member_metadata.details, delay);
         let is_stale = status.iter().any(|status| status.code == StatusCode::StaleTopology);
         let config = &context.config.streams;
@@ -216,7 +217,7 @@ impl StreamsGroup {
         let mut next =
             CurrentAssignment { state: MemberState::Unreleased, ..CurrentAssignment::clone(&current) };
         next.assigned.retain(|task, _| !is_blocked(task));
-        self.put(context, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
+        self.write_record(context, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
         Ok(())
     }
 
@@ -232,7 +233,7 @@ impl StreamsGroup {
             let delay_override = context.cluster.group_value(&self.id, "streams.initial.rebalance.delay.ms");
             let delay_ms = delay_override.unwrap_or(context.config.streams.initial_rebalance_delay_ms);
             if delay_ms > 0 {
-                context.timers.set(timer.clone(), context.after(delay_ms.into()));
+                context.timers.set(timer.clone(), context.deadline_in(delay_ms.into()));
             }
         }
         if context.timers.get(&timer).is_some() {
@@ -247,26 +248,27 @@ impl StreamsGroup {
     /// Returns all statuses that apply to the member. The client waits for as long as it receives any
     /// (KAFKA-19978).
     fn status(&self, heartbeat: &StreamsHeartbeat, process: &Process, delay: Option<&str>) -> Vec<Status> {
-        let mut all = Vec::new();
-        let own = process.topology_epoch;
+        let mut statuses = Vec::new();
+        let member_topology_epoch = process.topology_epoch;
         let epoch = self.type_state.topology.as_ref().map_or(-1, |it| it.epoch);
-        if own < epoch {
-            let detail =
-                format!("The member's topology epoch {own} is behind the group's topology epoch {epoch}.");
-            all.push(status(StatusCode::StaleTopology, detail));
+        if member_topology_epoch < epoch {
+            let detail = format!(
+                "The member's topology epoch {member_topology_epoch} is behind the group's topology epoch {epoch}."
+            );
+            statuses.push(status(StatusCode::StaleTopology, detail));
         }
         if let Some(delay) = delay {
-            all.push(status(
+            statuses.push(status(
                 StatusCode::AssignmentDelayed,
                 format!("Assignment delayed due to the configured {delay}."),
             ));
         }
-        all.extend(self.type_state.configured.iter().flat_map(|topology| topology.problem.clone()));
+        statuses.extend(self.type_state.configured.iter().flat_map(|topology| topology.problem.clone()));
         if let Some(id) = &self.type_state.shutdown_requested_by {
             let detail = format!(
                 "Streams group member {id} encountered a fatal error and requested a shutdown for the entire application."
             );
-            all.push(status(StatusCode::ShutdownApplication, detail));
+            statuses.push(status(StatusCode::ShutdownApplication, detail));
         }
         let settings = self.metadata().and_then(|metadata| metadata.settings.as_ref());
         let tags = settings.iter().flat_map(|settings| &settings.rack_aware_tags);
@@ -279,9 +281,9 @@ impl StreamsGroup {
                  'client.tag.<tagKey>' in your Streams config.",
                 missing.join(", ")
             );
-            all.push(status(StatusCode::MissingClientTags, detail));
+            statuses.push(status(StatusCode::MissingClientTags, detail));
         }
-        all
+        statuses
     }
 
     fn endpoints(&self, topology: Arc<ConfiguredTopology>) -> Endpoints {

@@ -44,7 +44,7 @@ impl StreamsGroup {
             }
             (Some(stored), _) => Ok(stored),
             (None, Some(sent)) => {
-                self.put(context, ModernRecord::Specific(Some(sent.clone())));
+                self.write_record(context, ModernRecord::Specific(Some(sent.clone())));
                 Ok(sent.clone())
             }
             // The topology's record was lost to corruption. Fencing makes the member rejoin, which sends the
@@ -112,8 +112,8 @@ impl StreamsGroup {
         if heartbeat.member.joins() {
             // Remove the task offsets left behind by replaced static members and by joins that the log
             // refused.
-            let profiles = &self.member_metadata;
-            self.type_state.task_offsets.retain(|id, _| profiles.contains_key(id));
+            let members = &self.member_metadata;
+            self.type_state.task_offsets.retain(|id, _| members.contains_key(id));
         }
         if heartbeat.task_offsets.is_some() || heartbeat.task_end_offsets.is_some() {
             let subtopologies =

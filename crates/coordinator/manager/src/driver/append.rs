@@ -26,7 +26,7 @@ impl<C: HostedCoordinator> Driver<C> {
         records: &[C::Record],
     ) -> (Result<(), AppendFailure>, Option<Option<Durable>>) {
         let mut accepted = 0;
-        let mut last = None;
+        let mut last_durable = None;
         while accepted < records.len() {
             let encoded =
                 encode::<C>(&records[accepted..], self.shared.log.codec(), self.shared.clock.wall());
@@ -36,7 +36,7 @@ impl<C: HostedCoordinator> Driver<C> {
             match appended {
                 Ok((durable, count)) => {
                     accepted += count;
-                    last = Some(durable);
+                    last_durable = Some(durable);
                 }
                 Err(error) => {
                     // Do not warn about transactional records, because it is normal for the log to refuse
@@ -49,11 +49,11 @@ impl<C: HostedCoordinator> Driver<C> {
                             C::NAME
                         );
                     }
-                    return (Err(AppendFailure { accepted, error }), last);
+                    return (Err(AppendFailure { accepted, error }), last_durable);
                 }
             }
         }
-        (Ok(()), last)
+        (Ok(()), last_durable)
     }
 }
 

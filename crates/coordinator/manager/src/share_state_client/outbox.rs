@@ -168,14 +168,15 @@ impl<Q: RemoteRequest> Outbox<Q> {
 
     /// Sends queued calls over a lane until none are left.
     async fn drain(self: Arc<Self>, lane: Lane) {
-        while let Some(calls) = self.take(lane) {
-            let exchanges: Vec<_> = by_request(calls).into_iter().map(|it| self.exchange(lane, it)).collect();
+        while let Some(calls) = self.take_calls(lane) {
+            let exchanges: Vec<_> =
+                split_into_requests(calls).into_iter().map(|it| self.exchange(lane, it)).collect();
             join_all(exchanges).await;
         }
     }
 
     /// Takes the next calls from the queue, or frees the lane if there are none.
-    fn take(&self, lane: Lane) -> Option<Vec<Call<Q>>> {
+    fn take_calls(&self, lane: Lane) -> Option<Vec<Call<Q>>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(&lane.broker)?;
         let waiting = std::iter::from_fn(|| queue.calls.pop_front()).filter(|call| !call.reply.is_closed());
@@ -210,7 +211,7 @@ impl<Q: RemoteRequest> Outbox<Q> {
 
 /// Splits calls into requests, each for a single group. A response has only one result per partition, so a
 /// second call for the same partition goes into a second request.
-fn by_request<Q: RemoteRequest>(calls: Vec<Call<Q>>) -> Vec<Vec<Call<Q>>> {
+fn split_into_requests<Q: RemoteRequest>(calls: Vec<Call<Q>>) -> Vec<Vec<Call<Q>>> {
     let mut calls_per_key: HashMap<ShareKey, usize> = HashMap::new();
     let mut requests: BTreeMap<_, Vec<Call<Q>>> = BTreeMap::new();
     for call in calls {

@@ -23,7 +23,7 @@ struct Rank {
 }
 
 impl Rank {
-    fn of(batch: &StateBatch) -> Self {
+    fn from_batch(batch: &StateBatch) -> Self {
         Self { delivery_count: batch.delivery_count, state: batch.state }
     }
 }
@@ -34,12 +34,13 @@ pub(super) struct Batches(RangeMap<Offset, Rank>);
 
 impl Batches {
     /// Merges batches that may overlap and be in any order, dropping the offsets before `start`.
-    pub(super) fn of(batches: &[StateBatch], start: Offset) -> Self {
+    pub(super) fn from_overlapping(batches: &[StateBatch], start: Offset) -> Self {
         // Inserted by ascending rank, each batch can simply overwrite the earlier ones, so overlaps cost no
         // extra time.
         let mut ranked: Vec<&StateBatch> = batches.iter().collect();
-        ranked.sort_unstable_by_key(|batch| Rank::of(batch));
-        let cut = |batch: &StateBatch| (batch.offsets.start.max(start)..batch.offsets.end, Rank::of(batch));
+        ranked.sort_unstable_by_key(|batch| Rank::from_batch(batch));
+        let cut =
+            |batch: &StateBatch| (batch.offsets.start.max(start)..batch.offsets.end, Rank::from_batch(batch));
         Self(ranked.into_iter().map(cut).filter(|(offsets, _)| !offsets.is_empty()).collect())
     }
 
@@ -56,7 +57,11 @@ impl Batches {
     pub(super) fn truncate(&mut self, end: Offset) -> i64 {
         self.0.remove(end..Offset::MAX);
         let is_finished = |state| matches!(state, RecordState::Acknowledged | RecordState::Archived);
-        self.0.iter().filter(|(_, rank)| is_finished(rank.state)).map(|(at, _)| at.end - at.start).sum()
+        self.0
+            .iter()
+            .filter(|(_, rank)| is_finished(rank.state))
+            .map(|(range, _)| range.end - range.start)
+            .sum()
     }
 
     /// Drops the offsets before `start`, and applies `changes` except where the stored rank is higher.
@@ -71,7 +76,7 @@ impl Batches {
                 .0
                 .overlapping(offsets)
                 .filter(|(_, stored)| *stored > rank)
-                .map(|(at, stored)| (at.start.max(offsets.start)..at.end.min(offsets.end), *stored))
+                .map(|(range, stored)| (range.start.max(offsets.start)..range.end.min(offsets.end), *stored))
                 .collect();
             self.0.insert(offsets.clone(), *rank);
             self.0.extend(higher);

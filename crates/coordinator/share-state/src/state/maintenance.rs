@@ -77,7 +77,7 @@ impl ShareStates {
             if self.is_deleted(key) {
                 records.push(Record::Tombstone(key.clone()));
             } else if stored.needed_from < before {
-                let snapshot = stored.snapshot(stored.unchanged(), ctx.wall);
+                let snapshot = stored.snapshot(stored.empty_update(), ctx.wall);
                 let created = stored.created;
                 let is_used = stored.is_used;
                 records.push(Record::Snapshot(key.clone(), Snapshot { created, is_used, ..snapshot }));

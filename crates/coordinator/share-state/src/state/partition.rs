@@ -57,7 +57,7 @@ impl SharePartitionState {
             fence: self.fence.max(leader_epoch),
             start,
             finished,
-            batches: Batches::of(batches, start),
+            batches: Batches::from_overlapping(batches, start),
             history: history.clone(),
             created: snapshot.created,
             is_used: snapshot.is_used,
@@ -78,7 +78,7 @@ impl SharePartitionState {
         self.finished = update.finished;
         self.history.clone_from(&update.history);
         self.is_used = true;
-        self.batches.merge(&Batches::of(&update.batches, self.start), self.start);
+        self.batches.merge(&Batches::from_overlapping(&update.batches, self.start), self.start);
         self.updates = self.updates.saturating_add(1);
     }
 
@@ -102,7 +102,7 @@ impl SharePartitionState {
     }
 
     /// Returns an update that changes nothing.
-    pub(super) fn unchanged(&self) -> Update {
+    pub(super) fn empty_update(&self) -> Update {
         let Self { snapshot_epoch, leader_epoch, start, finished, .. } = *self;
         Update {
             snapshot_epoch,
@@ -117,7 +117,7 @@ impl SharePartitionState {
     /// Returns the next snapshot: this state after a leader's `update`.
     pub(super) fn snapshot(&self, update: Update, wall: Millis) -> Snapshot {
         let mut batches = self.batches.clone();
-        batches.merge(&Batches::of(&update.batches, update.start), update.start);
+        batches.merge(&Batches::from_overlapping(&update.batches, update.start), update.start);
         let snapshot_epoch = self.snapshot_epoch.wrapping_add(1);
         let content = Update { snapshot_epoch, batches: batches.to_vec(), ..update };
         Snapshot { state_epoch: self.state_epoch, created: wall, written: wall, is_used: true, content }

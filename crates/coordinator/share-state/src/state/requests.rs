@@ -29,30 +29,34 @@ impl ShareStates {
     /// Returns the snapshot that creates or replaces the state, or `None` if the request changes nothing.
     pub(super) fn initialize(&self, request: Initialize, wall: Millis) -> Result<Option<Record>, ApiError> {
         let Initialize { key, state_epoch, start } = request;
-        check_sign("partition id", key.partition.partition)?;
-        check_sign("state epoch", state_epoch)?;
-        let old = self.states.get(&key);
-        old.map_or(Ok(()), |old| check_state_epoch(old, state_epoch))?;
+        check_not_negative("partition id", key.partition.partition)?;
+        check_not_negative("state epoch", state_epoch)?;
+        let stored = self.states.get(&key);
+        stored.map_or(Ok(()), |stored| check_state_epoch(stored, state_epoch))?;
         self.check_exists(&key)?;
         // Ignore a retry, which may arrive after the first deliveries and, unlike in Kafka, must not erase
         // their outcomes. The stored epoch alone does not identify a retry, because Kafka's group coordinator
         // uses one epoch for two resets if no member has joined between them. A request with a start offset
         // is therefore still applied as long as no leader has changed the state (`is_used`).
-        if old.is_some_and(|old| old.state_epoch == state_epoch && (old.is_used || start == UNKNOWN_START)) {
+        if stored.is_some_and(|stored| {
+            stored.state_epoch == state_epoch && (stored.is_used || start == UNKNOWN_START)
+        }) {
             return Ok(None);
         }
         // Store the partition's current leader epoch with a reset. If the log later loses its end, records of
         // later epochs may get offsets below `start`, and must be delivered nevertheless, because they are
         // newer than the reset.
         let partition = self.image.partition_by_id(key.partition.topic, key.partition.partition);
-        let history = match (old, partition) {
+        let history = match (stored, partition) {
             // A repetition of the same reset keeps the leader epoch of the first attempt.
-            (Some(old), _) if (old.state_epoch, old.start) == (state_epoch, start) => old.history.clone(),
-            (_, Some(partition)) if start > 0 => LeaderEpochHistory::up_to(partition.leader_epoch),
+            (Some(stored), _) if (stored.state_epoch, stored.start) == (state_epoch, start) => {
+                stored.history.clone()
+            }
+            (_, Some(partition)) if start > 0 => LeaderEpochHistory::for_offset_reset(partition.leader_epoch),
             _ => LeaderEpochHistory::default(),
         };
         let content = Update {
-            snapshot_epoch: old.map_or(0, |old| old.snapshot_epoch.wrapping_add(1)),
+            snapshot_epoch: stored.map_or(0, |stored| stored.snapshot_epoch.wrapping_add(1)),
             leader_epoch: 0,
             start,
             finished: if start == UNKNOWN_START { -1 } else { 0 },
@@ -72,15 +76,20 @@ impl ShareStates {
         records: &mut Vec<Record>,
     ) -> Result<StoredState, ApiError> {
         let Read { key, leader_epoch, history } = request;
-        check_sign("partition id", key.partition.partition)?;
-        check_sign("leader epoch", leader_epoch)?;
+        check_not_negative("partition id", key.partition.partition)?;
+        check_not_negative("leader epoch", leader_epoch)?;
         let stored = self.states.get(&key).ok_or_else(|| uninitialized("Read"))?;
         check_leader_epoch(stored, leader_epoch)?;
         self.check_exists(&key)?;
         let end = stored.end();
         let stored = &*stored.truncated_to_log(&history);
         if stored.leader_epoch != leader_epoch || stored.end() < end {
-            records.push(self.record(key, stored, Update { leader_epoch, ..stored.unchanged() }, wall));
+            records.push(self.update_or_snapshot(
+                key,
+                stored,
+                Update { leader_epoch, ..stored.empty_update() },
+                wall,
+            ));
         }
         Ok(StoredState {
             state_epoch: stored.state_epoch,
@@ -92,9 +101,9 @@ impl ShareStates {
     /// Returns the record that merges a leader's changes into the state.
     pub(super) fn write(&self, request: Write, wall: Millis) -> Result<Record, ApiError> {
         let Write { key, write } = request;
-        check_sign("partition id", key.partition.partition)?;
-        check_sign("leader epoch", write.leader_epoch)?;
-        check_sign("state epoch", write.state_epoch)?;
+        check_not_negative("partition id", key.partition.partition)?;
+        check_not_negative("leader epoch", write.leader_epoch)?;
+        check_not_negative("state epoch", write.state_epoch)?;
         let stored = self.states.get(&key).ok_or_else(|| uninitialized("Write"))?;
         check_leader_epoch(stored, write.leader_epoch)?;
         // Unlike Kafka, also refuse a higher state epoch. The leader can only have read it from the state of
@@ -109,7 +118,7 @@ impl ShareStates {
         // The leader's read has already truncated the state if the partition had lost records. Check again,
         // because `__share_group_state` may have lost the record of that truncation as well.
         let stored = &*stored.truncated_to_log(&write.history);
-        let history = stored.history.after(write.history);
+        let history = stored.history.after_write(write.history);
         // Writes may arrive out of order, so the start offset never moves backwards. The count of finished
         // records is only valid for the start offset that it was sent with.
         let (start, finished) = match write.start.cmp(&stored.start) {
@@ -117,17 +126,17 @@ impl ShareStates {
             Ordering::Equal => (stored.start, stored.finished.max(write.finished)),
             Ordering::Greater => (write.start, write.finished),
         };
-        let changes = Batches::of(&write.batches, start);
+        let changes = Batches::from_overlapping(&write.batches, start);
         if !stored.batches.can_merge(&changes, start) {
             let text = format!("A share partition cannot have more than {MAX_BATCHES} state batches.");
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));
         }
-        let update = Update { start, finished, batches: changes.to_vec(), history, ..stored.unchanged() };
-        Ok(self.record(key, stored, update, wall))
+        let update = Update { start, finished, batches: changes.to_vec(), history, ..stored.empty_update() };
+        Ok(self.update_or_snapshot(key, stored, update, wall))
     }
 
     pub(super) fn summarize(&self, key: &ShareKey) -> Result<StateSummary, ApiError> {
-        check_sign("partition id", key.partition.partition)?;
+        check_not_negative("partition id", key.partition.partition)?;
         self.check_exists(key)?;
         Ok(match self.states.get(key) {
             Some(&SharePartitionState { state_epoch, leader_epoch, start, finished, .. }) => {
@@ -138,13 +147,19 @@ impl ShareStates {
     }
 
     pub(super) fn delete(&self, key: ShareKey) -> Result<Option<Record>, ApiError> {
-        check_sign("partition id", key.partition.partition)?;
+        check_not_negative("partition id", key.partition.partition)?;
         self.check_exists(&key)?;
         Ok(self.states.contains_key(&key).then_some(Record::Tombstone(key)))
     }
 
     /// Returns the record of a change: an update, or a snapshot after enough updates.
-    fn record(&self, key: ShareKey, stored: &SharePartitionState, update: Update, wall: Millis) -> Record {
+    fn update_or_snapshot(
+        &self,
+        key: ShareKey,
+        stored: &SharePartitionState,
+        update: Update,
+        wall: Millis,
+    ) -> Record {
         debug_assert!(update.start >= stored.start, "no update moves the start back");
         debug_assert!(update.leader_epoch >= stored.leader_epoch, "earlier leaders are fenced");
         if stored.updates < self.config.updates_per_snapshot {
@@ -177,7 +192,7 @@ impl ShareStates {
     }
 }
 
-fn check_sign(field: &str, value: i32) -> Result<(), ApiError> {
+fn check_not_negative(field: &str, value: i32) -> Result<(), ApiError> {
     if value < 0 {
         let text = format!("The {field} cannot be a negative number.");
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));

@@ -146,7 +146,7 @@ fn keeps_the_largest_snapshot_within_a_batch() {
         start: 0,
         finished: 0,
         batches,
-        history: LeaderEpochHistory::of(&[(0, 0); 100]).recent(),
+        history: LeaderEpochHistory::from_epochs(&[(0, 0); 100]).recent(),
     };
     let snapshot =
         Snapshot { state_epoch: 0, created: Millis(0), written: Millis(0), is_used: true, content };

@@ -103,7 +103,7 @@ impl Broker {
     pub(super) fn log_moved(&mut self, env: &Env<'_>, tp: TopicPartitionId) {
         let replica = &self.replicas[&tp];
         for fetcher in self.fetchers.values_mut() {
-            fetcher.core.apply_failed(
+            fetcher.core.pause_without_full_progress(
                 &tp,
                 replica.partition.leader_epoch(),
                 replica.partition.position(),
@@ -174,7 +174,7 @@ impl Broker {
             if own.follows() == Some((leader, sent.leader_epoch)) && own.position().log_end == sent.offset {
                 self.append(env, &mut fetcher.core, sent, found);
             } else {
-                fetcher.core.apply_failed(&found.tp, sent.leader_epoch, own.position(), now);
+                fetcher.core.pause_without_full_progress(&found.tp, sent.leader_epoch, own.position(), now);
             }
         }
     }

@@ -69,7 +69,7 @@ fn settings(env: &Env<'_>) -> DeliverySettings {
 }
 
 fn history(env: &Env<'_>, partition: &Partition) -> LeaderEpochHistory {
-    LeaderEpochHistory::of(if env.has_bug(InjectedBug::HideLogHistory) {
+    LeaderEpochHistory::from_epochs(if env.has_bug(InjectedBug::HideLogHistory) {
         &[]
     } else {
         partition.epochs().entries()

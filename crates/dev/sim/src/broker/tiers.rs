@@ -75,7 +75,7 @@ impl Job {
 impl Tiers {
     /// Returns the remote segments of a partition. `None` while they are not known yet.
     pub(super) fn segments(&self, tp: TopicPartitionId) -> Option<&PartitionSegments> {
-        self.read.map(|_| self.catalog.of(tp))
+        self.read.map(|_| self.catalog.segments_of(tp))
     }
 
     /// Applies new records to the catalog. Occasionally the next read is delayed, so that the catalog lags
@@ -121,7 +121,7 @@ impl Broker {
         for (&tp, replica) in &mut self.replicas {
             let topic = self.image.topic_by_id(tp.topic).filter(|topic| !is_internal_topic(&topic.name));
             let (Some(topic), Some(log)) = (topic, self.disk.logs.get_mut(&tp)) else { continue };
-            let segments = tiers.catalog.of(tp);
+            let segments = tiers.catalog.segments_of(tp);
             offload(env, segments, replica, log);
             if replica.partition.leads().is_none() {
                 continue;

@@ -9,10 +9,10 @@
 //! 2. ListOffsets requests return the source's log start offset and high watermark.
 //! 3. [`Cursor::align`] checks them against the local log, and the fetcher begins to fetch the partition.
 //!
-//! After a problem here or in a later fetch, [`Fetcher::fail`] drops the cursor and schedules another
-//! comparison. It also starts the remedy, if there is one: it truncates records that the source lacks if the
-//! operator has consented (`--recover --truncate`), requests a higher local leader epoch, or has the source's
-//! metadata refreshed.
+//! After a problem here or in a later fetch, [`Fetcher::fail_partition`] drops the cursor and schedules
+//! another comparison. It also starts the remedy, if there is one: it truncates records that the source lacks
+//! if the operator has consented (`--recover --truncate`), requests a higher local leader epoch, or has the
+//! source's metadata refreshed.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -51,7 +51,7 @@ impl Fetcher {
             let Some(entry) = self.entries.get(&key) else { continue };
             match entry.job.led.replica.mirrored_log() {
                 Some(local) => due.push((entry.job.clone(), local)),
-                None => self.fail(key, MirrorProblem::Waiting(MirrorWriteError::Disk.to_string())),
+                None => self.fail_partition(key, MirrorProblem::Waiting(MirrorWriteError::Disk.to_string())),
             }
         }
         if due.is_empty() {
@@ -61,7 +61,7 @@ impl Fetcher {
         block_in_place(|| {
             for ((job, local), source) in due.iter().zip(logs) {
                 if let Err(problem) = source.and_then(|source| self.align(job, local, &source)) {
-                    self.fail(job.led.replica.id(), problem);
+                    self.fail_partition(job.led.replica.id(), problem);
                 }
             }
         });
@@ -109,11 +109,14 @@ impl Fetcher {
             due.iter().map(|(job, _)| (job.led.replica.name().clone(), self.leader)).collect();
         let starts = self.source.client.offsets_at(leaders.clone(), OffsetSpec::EARLIEST).await;
         let ends = self.source.client.offsets_at(leaders.clone(), OffsetSpec::LATEST).await;
-        let log = |at: &TopicPartition| {
-            let epoch_end = epoch_ends.get(at).copied().unwrap_or(Ok(EpochEnd::UNKNOWN))?;
-            Ok(SourceLog { start: starts[at]?, end: ends[at]?, epoch_end })
+        let source_log_of = |partition: &TopicPartition| {
+            let epoch_end = epoch_ends.get(partition).copied().unwrap_or(Ok(EpochEnd::UNKNOWN))?;
+            Ok(SourceLog { start: starts[partition]?, end: ends[partition]?, epoch_end })
         };
-        leaders.iter().map(|(at, _)| log(at).map_err(MirrorProblem::of_code)).collect()
+        leaders
+            .iter()
+            .map(|(partition, _)| source_log_of(partition).map_err(MirrorProblem::of_code))
+            .collect()
     }
 
     /// Returns the end of the last common epoch of each partition.
@@ -130,11 +133,11 @@ impl Fetcher {
         while !unresolved.is_empty() {
             let responses = self.ask_for_epochs(&unresolved).await?;
             // Returns the partition's next query, or `None` if it has failed or needs no further query.
-            let next = |(job, local, requested_epoch): EpochQuery<'a>| {
+            let next_query = |(job, local, requested_epoch): EpochQuery<'a>| {
                 let epoch_end = responses.get(job.led.replica.name())?.ok()?;
                 Some((job, local, next_epoch_to_ask(local, requested_epoch, epoch_end)?))
             };
-            unresolved = unresolved.into_iter().filter_map(next).collect();
+            unresolved = unresolved.into_iter().filter_map(next_query).collect();
             ends.extend(responses);
         }
         Ok(ends)
@@ -146,21 +149,23 @@ impl Fetcher {
             self.source.client.once_in_versions(2..=4, Destination::Node(self.leader), |_| request).await?;
         let mut ends = EpochEnds::new();
         for topic in response.topics {
-            for one in topic.partitions {
-                let end = match ErrorCode(one.error_code) {
-                    ErrorCode::NONE => Ok(EpochEnd { epoch: one.leader_epoch, end_offset: one.end_offset }),
+            for partition in topic.partitions {
+                let end = match ErrorCode(partition.error_code) {
+                    ErrorCode::NONE => {
+                        Ok(EpochEnd { epoch: partition.leader_epoch, end_offset: partition.end_offset })
+                    }
                     // Before Kafka 2.3, only brokers are authorized to send this request.
                     ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Ok(EpochEnd::UNKNOWN),
                     code => Err(code),
                 };
-                ends.insert(TopicPartition::new(topic.topic.as_str(), one.partition), end);
+                ends.insert(TopicPartition::new(topic.topic.as_str(), partition.partition), end);
             }
         }
         Ok(ends)
     }
 
     /// Drops the cursor of a partition, and schedules the next comparison of its logs.
-    pub(super) fn fail(&mut self, key: TopicPartitionId, problem: MirrorProblem) {
+    pub(super) fn fail_partition(&mut self, key: TopicPartitionId, problem: MirrorProblem) {
         let now = self.now();
         let Some(entry) = self.entries.get_mut(&key) else { return };
         entry.cursor = None;
@@ -175,7 +180,7 @@ impl Fetcher {
             MirrorProblem::Waiting(_) => self.link.refresh_requested.notify_one(),
             _ => {}
         }
-        entry.job.led.report(problem);
+        entry.job.led.report_problem(problem);
     }
 
     /// Asks the controller for higher leader epochs for the partitions in `low_epochs`. A local leader needs
@@ -191,17 +196,18 @@ impl Fetcher {
 }
 
 fn epochs_request(queries: &[EpochQuery<'_>]) -> OffsetForLeaderEpochRequest {
-    let topics =
-        queries.chunk_by(|a, b| a.0.led.replica.id().topic == b.0.led.replica.id().topic).map(|of_topic| {
-            let partitions = of_topic.iter().map(|(job, _, epoch)| {
+    let topics = queries.chunk_by(|a, b| a.0.led.replica.id().topic == b.0.led.replica.id().topic).map(
+        |topic_queries| {
+            let partitions = topic_queries.iter().map(|(job, _, epoch)| {
                 OffsetForLeaderPartition::default()
                     .with_partition(job.led.replica.name().partition)
                     .with_current_leader_epoch(job.source_epoch)
                     .with_leader_epoch(*epoch)
             });
-            let name = topic_name(&of_topic[0].0.led.replica.name().topic);
+            let name = topic_name(&topic_queries[0].0.led.replica.name().topic);
             OffsetForLeaderTopic::default().with_topic(name).with_partitions(partitions.collect())
-        });
+        },
+    );
     OffsetForLeaderEpochRequest::default().with_replica_id((-1).into()).with_topics(topics.collect())
 }
 

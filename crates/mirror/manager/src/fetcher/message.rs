@@ -29,7 +29,7 @@ pub(super) struct TopicIdMap {
 }
 
 impl TopicIdMap {
-    pub(super) fn of(jobs: &[PartitionToMirror]) -> Self {
+    pub(super) fn from_partitions(jobs: &[PartitionToMirror]) -> Self {
         let mut map = Self::default();
         for PartitionToMirror { led, source_id, .. } in jobs {
             let name = &led.replica.name().topic;
@@ -47,7 +47,7 @@ impl TopicIdMap {
 
     /// Returns the name and id fields that identify a topic. The one that this Fetch version does not use is
     /// empty.
-    fn fields(&self, version: i16, topic: TopicId) -> (TopicName, TopicId) {
+    fn topic_name_and_id(&self, version: i16, topic: TopicId) -> (TopicName, TopicId) {
         let (name, id) = self.at_source.get(&topic).cloned().unwrap_or_default();
         if version >= TOPIC_IDS { (TopicName::default(), id) } else { (name, TopicId::ZERO) }
     }
@@ -55,19 +55,19 @@ impl TopicIdMap {
     pub(super) fn request(&self, version: i16, request: &SessionRequest, wait_ms: i32) -> FetchRequest {
         let size = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX);
         let mut limits = request.partition_max_bytes.iter();
-        let topics = request.partitions.chunk_by(|a, b| a.0.topic == b.0.topic).map(|of_topic| {
-            let partitions = of_topic.iter().zip(&mut limits).map(|((key, fetch), limit)| {
+        let topics = request.partitions.chunk_by(|a, b| a.0.topic == b.0.topic).map(|topic_partitions| {
+            let partitions = topic_partitions.iter().zip(&mut limits).map(|((key, fetch), limit)| {
                 FetchPartition::default()
                     .with_partition(key.partition)
                     .with_current_leader_epoch(fetch.leader_epoch)
                     .with_fetch_offset(fetch.offset)
                     .with_partition_max_bytes(size(*limit))
             });
-            let (name, id) = self.fields(version, of_topic[0].0.topic);
+            let (name, id) = self.topic_name_and_id(version, topic_partitions[0].0.topic);
             FetchTopic::default().with_topic(name).with_topic_id(id.0).with_partitions(partitions.collect())
         });
         let forgotten = request.forgotten.chunk_by(|a, b| a.topic == b.topic).map(|keys| {
-            let (name, id) = self.fields(version, keys[0].topic);
+            let (name, id) = self.topic_name_and_id(version, keys[0].topic);
             let partitions = keys.iter().map(|key| key.partition).collect();
             ForgottenTopic::default().with_topic(name).with_topic_id(id.0).with_partitions(partitions)
         });

@@ -103,7 +103,7 @@ fn doubles_the_pause_with_each_error() {
 fn stuck(core: &mut FetcherCore, now: &mut i64, position: LogPosition, pause: i64) -> bool {
     assert!(core.on_response(Millis(*now), ErrorCode::NONE, 7));
     assert!(matches!(core.check(&key(0), ErrorCode::NONE, Millis(*now)), ResponseAction::Apply(..)));
-    core.apply_failed(&key(0), 3, position, Millis(*now));
+    core.pause_without_full_progress(&key(0), 3, position, Millis(*now));
     fetch(core, *now);
     assert_eq!(core.interrupt_at(Millis(*now)), Some(Millis(*now + pause)));
     *now += pause;
@@ -130,7 +130,7 @@ fn stops_interrupting_polls_for_a_stuck_partition() {
     // Responses from the old leader epoch do not count after a new assignment.
     assert!(core.on_response(Millis(now), ErrorCode::NONE, 7));
     core.assign(key(0), 4, at(8));
-    core.apply_failed(&key(0), 3, at(12), Millis(now));
+    core.pause_without_full_progress(&key(0), 3, at(12), Millis(now));
     assert_eq!(named(&fetch(&mut core, now)), [(0, 8)]);
 }
 
@@ -252,7 +252,7 @@ fn reports_a_higher_log_start_only_after_its_sync() {
     assert_eq!(reported(&mut core, 0), [0]);
     core.record_progress(&key(0), 3, LogPosition { log_start: 5, ..at(11) });
     assert_eq!(reported(&mut core, 1), [0]);
-    core.apply_failed(&key(0), 3, LogPosition { log_start: 5, ..at(12) }, Millis(1));
+    core.pause_without_full_progress(&key(0), 3, LogPosition { log_start: 5, ..at(12) }, Millis(1));
     assert_eq!(reported(&mut core, 100), [0]);
     core.log_start_synced(&key(0), 3, 5);
     assert_eq!(reported(&mut core, 101), [5]);
@@ -280,7 +280,7 @@ fn syncs_new_records_before_it_reports_them() {
 #[test]
 fn sends_full_request_when_offsets_were_not_applied() {
     let truncated = |core: &mut FetcherCore| core.record_progress(&key(0), 3, at(5));
-    let failed = |core: &mut FetcherCore| core.apply_failed(&key(0), 3, at(10), Millis(0));
+    let failed = |core: &mut FetcherCore| core.pause_without_full_progress(&key(0), 3, at(10), Millis(0));
     let outdated = |core: &mut FetcherCore| {
         core.assign(key(0), 4, at(10));
         core.check(&key(0), ErrorCode::NONE, Millis(0));

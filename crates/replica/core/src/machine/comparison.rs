@@ -71,7 +71,7 @@ impl Partition {
             return;
         }
         let ours = self.epochs.end_of(leader_epoch_end.epoch, self.log_end);
-        let agreed = if ours == EpochEnd::UNKNOWN {
+        let common_end = if ours == EpochEnd::UNKNOWN {
             leader_epoch_end.end_offset
         } else {
             ours.end_offset.min(leader_epoch_end.end_offset)
@@ -79,13 +79,13 @@ impl Partition {
         let log_start = self.position().log_start;
         // A truncation of committed records back to the log start leaves no common record, so the logs may
         // also have differed before the log start.
-        let loses_all = agreed == log_start && (1..self.high_watermark).contains(&agreed);
-        if agreed < log_start || loses_all {
+        let loses_all = common_end == log_start && (1..self.high_watermark).contains(&common_end);
+        if common_end < log_start || loses_all {
             // An uncleanly elected leader still has records that this replica has deleted, so the replica
             // must fetch them again.
             out.truncate_fully_at = Some(0);
         } else {
-            self.truncate_diverged(agreed.min(self.log_end), out);
+            self.truncate_diverged(common_end.min(self.log_end), out);
         }
     }
 

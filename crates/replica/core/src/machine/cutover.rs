@@ -64,9 +64,10 @@ impl Partition {
         old_id_limit: ProducerId,
         max_markers: usize,
     ) -> Vec<(ProducerId, ProducerEpoch)> {
-        let copied = self.producers().iter().filter(|(_, producer)| last_known_offset(producer) < Some(end));
+        let mirrored_producers =
+            self.producers().iter().filter(|(_, producer)| last_known_offset(producer) < Some(end));
         let marker = |(id, producer)| Some((id, marker_epoch(&producer, (0..old_id_limit).contains(&id))?));
-        let markers: Vec<_> = copied.filter_map(marker).take(max_markers).collect();
+        let markers: Vec<_> = mirrored_producers.filter_map(marker).take(max_markers).collect();
         // If the markers were lost in a gap, this cluster's producers may have written since. They must not
         // be reset, so that their retries are still recognized as duplicates.
         if old_id_limit <= 0 || self.has_producer_from(end) {
@@ -105,9 +106,9 @@ impl Partition {
     /// election.
     fn mirrored_end(&self, cutover: FinishedCutover, may_lack_tail: bool) -> Option<Offset> {
         let epochs = self.epochs.entries();
-        let copied = epochs.partition_point(|(epoch, _)| *epoch < cutover.own_epoch);
-        if copied > 0 {
-            return Some(epochs.get(copied).map_or(self.log_end, |(_, start)| *start));
+        let mirrored_epochs = epochs.partition_point(|(epoch, _)| *epoch < cutover.own_epoch);
+        if mirrored_epochs > 0 {
+            return Some(epochs.get(mirrored_epochs).map_or(self.log_end, |(_, start)| *start));
         }
         // No mirrored batch is left. The markers may have been lost with the oldest segments or in a gap at
         // the log start. They may also have been lost with the newest records, unless a producer has written

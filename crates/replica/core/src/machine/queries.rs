@@ -164,7 +164,7 @@ impl Partition {
     /// is pending, either the old or the new ISR may be in effect), or if a reassignment is about to remove
     /// replicas.
     pub fn needs_local_sync(&self) -> bool {
-        self.leader().is_some_and(Leader::is_alone)
+        self.leader().is_some_and(Leader::needs_local_sync)
     }
 
     /// True if this broker leads in `epoch` and commits records without any other replica, so that only an

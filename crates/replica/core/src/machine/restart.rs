@@ -161,7 +161,7 @@ impl Partition {
             self.mark_caught_up(out);
         } else {
             out.propose_isr = None;
-            self.follow(NO_LEADER, epoch, out);
+            self.become_follower(NO_LEADER, epoch, out);
         }
     }
 

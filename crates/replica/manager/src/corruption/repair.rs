@@ -3,8 +3,8 @@
 //! The directory's scrubber thread, which verifies checksums in the background, calls [`Repairs::run`]. A
 //! repair has these steps:
 //!
-//! 1. A failed read or the scrubber reports a suspect segment. `inspect` verifies the whole segment, and
-//!    starts a repair if it confirms the corruption.
+//! 1. A failed read or the scrubber reports a suspect segment. `inspect_segment` verifies the whole segment,
+//!    and starts a repair if it confirms the corruption.
 //! 2. `advance` asks the replica's [`Repair`] state machine for the next step, and carries it out. The first
 //!    choice is to overwrite the corrupt batches with copies from other replicas or from remote storage.
 //! 3. If that is impossible, as in a compacted log, the replica verifies the leader's log and then *resyncs*:
@@ -72,7 +72,7 @@ impl Repairs {
         let now = self.components.registry.clock.ticks();
         self.inspected.retain(|_, at| now.since(*at) < INSPECTED_MS);
         for (id, segment) in self.dir.take_suspects() {
-            registry.by_id(id).inspect(|replica| self.inspect(replica, segment, now));
+            registry.by_id(id).inspect(|replica| self.inspect_segment(replica, segment, now));
         }
         let mut next: Option<Millis> = None;
         let mut repairs = std::mem::take(&mut self.repairs);
@@ -93,7 +93,7 @@ impl Repairs {
 
     /// Verifies a whole segment after a failed read, because corruption is seldom limited to one batch.
     /// Starts a repair if it finds any.
-    fn inspect(&mut self, replica: &Replica, segment: Offset, now: Millis) {
+    fn inspect_segment(&mut self, replica: &Replica, segment: Offset, now: Millis) {
         let reader = Arc::clone(&replica.location().reader);
         if let Entry::Vacant(entry) = self.inspected.entry((replica.id(), segment)) {
             entry.insert(now);
@@ -175,7 +175,7 @@ impl Repairs {
                 }
                 Step::Wait(_) => {}
                 Step::Copy => {
-                    let copied = self.copy(replica, repair, &mut sources);
+                    let copied = self.copy_corrupt_ranges(replica, repair, &mut sources);
                     repair.machine.on_copy_result(registry.clock.ticks(), copied);
                 }
                 Step::VerifySource(node) => {
@@ -196,7 +196,7 @@ impl Repairs {
     }
 
     /// Tries to overwrite all corrupt ranges with copies from `sources`. Returns the worst result.
-    fn copy(
+    fn copy_corrupt_ranges(
         &self,
         replica: &Replica,
         repair: &mut ReplicaRepair,

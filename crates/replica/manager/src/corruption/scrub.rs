@@ -46,7 +46,7 @@ pub(crate) fn start(dir: &Arc<Dir>, components: &Components) -> io::Result<()> {
         loop {
             if registry.config().dirs.scrub_rate > 0 && due <= registry.clock.monotonic() {
                 let began = registry.clock.monotonic();
-                due = began + step(&thread_dir, &registry, &mut pass);
+                due = began + run_scrub_step(&thread_dir, &registry, &mut pass);
             }
             let next_step = match registry.config().dirs.scrub_rate {
                 0 => millis(MAX_SLEEP_MS),
@@ -84,12 +84,12 @@ struct ScrubPass {
 
 /// Verifies the next bytes, or begins a pass if one is due. Returns the time from the start of this step to
 /// the next one.
-fn step(dir: &Dir, registry: &ReplicaRegistry, current: &mut Option<ScrubPass>) -> Duration {
+fn run_scrub_step(dir: &Dir, registry: &ReplicaRegistry, current: &mut Option<ScrubPass>) -> Duration {
     // Wait while the disk is unhealthy, or no replicas have been created yet.
     if dir.is_offline() || dir.activity.state() != DiskState::Healthy || registry.generation() == 0 {
         return millis(IDLE_MS);
     }
-    let pass = match current.take().map_or_else(|| plan(dir, registry), Ok) {
+    let pass = match current.take().map_or_else(|| plan_pass(dir, registry), Ok) {
         Ok(pass) => current.insert(pass),
         Err(wait_ms) => return millis(wait_ms.min(MAX_SLEEP_MS)),
     };
@@ -120,7 +120,7 @@ fn step(dir: &Dir, registry: &ReplicaRegistry, current: &mut Option<ScrubPass>) 
 }
 
 /// Continues the stored pass, or begins the next one. The error is the time in ms until that is due.
-fn plan(dir: &Dir, registry: &ReplicaRegistry) -> Result<ScrubPass, i64> {
+fn plan_pass(dir: &Dir, registry: &ReplicaRegistry) -> Result<ScrubPass, i64> {
     let wall = registry.clock.wall();
     let interval_ms = registry.config().dirs.scrub_interval_ms;
     let (began, next) = match dir.ok_or_fail(dir.storage.scrub_position()).ok_or(IDLE_MS)? {

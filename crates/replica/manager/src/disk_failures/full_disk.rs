@@ -33,7 +33,13 @@ const FEW_INODES: u64 = 16;
 
 /// Decides which appends to accept. `accepts_all` is true if all are accepted so far, and `reserved` while
 /// the reserve file exists. `free` is the disk's free space in bytes, and `reserve` the reserve's size.
-fn decide(accepts_all: bool, reserved: bool, free: u64, reserve: u64, lacks_inodes: bool) -> AllowedAppends {
+fn allowed_appends(
+    accepts_all: bool,
+    reserved: bool,
+    free: u64,
+    reserve: u64,
+    lacks_inodes: bool,
+) -> AllowedAppends {
     // Recovering takes much more free space than staying in service, as the reserve must be filled again.
     let enough = if reserved { reserve / 4 } else { 3 * reserve };
     let may_recover = !reserved && !lacks_inodes;
@@ -72,7 +78,7 @@ pub(crate) fn check(dir: &Dir) -> Option<FullDiskUsage> {
     space.measured[1].store(free, Ordering::Relaxed);
     space.measured[0].store(total, Ordering::Relaxed);
     let lacks_inodes = matches!(dir.storage.free_inodes(), Ok(Some(..FEW_INODES)));
-    let accepts = decide(accepted_all, reserved, free, reserve, lacks_inodes);
+    let accepts = allowed_appends(accepted_all, reserved, free, reserve, lacks_inodes);
     if accepts == AllowedAppends::All {
         if !reserved && dir.ok_or_fail(dir.storage.fill_reserve()).is_some() {
             // `true`: the reserve file exists again.
@@ -140,7 +146,7 @@ mod tests {
     fn accepts_fewer_appends_as_the_disk_fills() {
         use AllowedAppends::{All, InternalOnly, Nothing};
         let reserve = 16;
-        let decide = |all, reserved, free, reserve| decide(all, reserved, free, reserve, false);
+        let decide = |all, reserved, free, reserve| allowed_appends(all, reserved, free, reserve, false);
         // With the reserve filled.
         assert_eq!(
             [99, 4, 3, 0].map(|free| decide(true, true, free, reserve)),
@@ -155,7 +161,7 @@ mod tests {
 
     #[test]
     fn stays_full_when_inodes_are_used_up() {
-        assert_eq!(decide(false, false, 99, 16, true), AllowedAppends::InternalOnly);
-        assert_eq!(decide(true, true, 99, 16, true), AllowedAppends::All, "no write has failed yet");
+        assert_eq!(allowed_appends(false, false, 99, 16, true), AllowedAppends::InternalOnly);
+        assert_eq!(allowed_appends(true, true, 99, 16, true), AllowedAppends::All, "no write has failed yet");
     }
 }

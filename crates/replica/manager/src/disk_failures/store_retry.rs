@@ -22,7 +22,7 @@ pub(crate) fn retry(dir: &Dir, registry: &ReplicaRegistry) {
     let mut stored = Ok(());
     registry.each_in(dir, |replica| {
         if stored.is_ok() {
-            stored = replica.with(loss::store);
+            stored = replica.with(loss::store_loss_flag);
         }
     });
     let synced = stored.and_then(|()| dir.storage.sync_store());

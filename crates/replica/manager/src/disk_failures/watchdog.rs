@@ -59,7 +59,13 @@ pub(crate) fn start(worker: &BackgroundThread, components: Components) -> io::Re
             let paused =
                 millis((slept - elapsed_ms).max(std::mem::replace(&mut paused_before, slept - elapsed_ms)));
             for dir in components.dirs.online() {
-                watch(&components, dir, &mut detectors[dir.number], &mut failovers[dir.number], elapsed_ms);
+                check_disk(
+                    &components,
+                    dir,
+                    &mut detectors[dir.number],
+                    &mut failovers[dir.number],
+                    elapsed_ms,
+                );
                 if let Some(warning) = dir.activity.slow.warning(dir.path(), paused, now) {
                     tracing::warn!("{warning}");
                 }
@@ -70,7 +76,7 @@ pub(crate) fn start(worker: &BackgroundThread, components: Components) -> io::Re
 }
 
 /// Updates the state of one directory's disk, `elapsed_ms` ms after the previous check, and reacts to a hang.
-fn watch(
+fn check_disk(
     components: &Components,
     dir: &Arc<Dir>,
     detector: &mut HangDetector,
@@ -92,11 +98,13 @@ fn watch(
     // Fail produce requests only if that helps, by sending the producer to the new leader or by freeing its
     // connection for the other log directories. Otherwise the error would achieve nothing except losing
     // records with acks=0.
-    let helps = || {
+    let error_helps_producers = || {
         failover.has_marked_ineligible
             || components.dirs.online().any(|it| it.activity.state() == DiskState::Healthy)
     };
-    dir.activity.fails_producers.store(state == DiskState::Hung && helps(), Ordering::Release);
+    dir.activity
+        .fails_producers
+        .store(state == DiskState::Hung && error_helps_producers(), Ordering::Release);
     match state {
         DiskState::Healthy => return,
         DiskState::Recovering => return dir.threads.upkeep.alarm.ring(),

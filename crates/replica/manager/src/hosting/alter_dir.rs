@@ -25,16 +25,16 @@ impl Hosting {
         if name.topic.len() > MAX_NAME || name.to_string().len() + FUTURE_SUFFIX > MAX_NAME {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
-        let to = dirs.at(Path::new(path))?;
-        if is_cordoned(&registry.config(), to.path()) {
+        let destination = dirs.by_path(Path::new(path))?;
+        if is_cordoned(&registry.config(), destination.path()) {
             return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
         }
         let Some(replica) = registry.by_name(name) else {
             if self.logs.corrupt.contains(name) {
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
-            if self.preferred.len() < MAX_PREFERRED || self.preferred.contains_key(name) {
-                self.preferred.insert(name.clone(), to.number);
+            if self.preferred_dirs.len() < MAX_PREFERRED || self.preferred_dirs.contains_key(name) {
+                self.preferred_dirs.insert(name.clone(), destination.number);
             }
             let exists = registry.image().partition(&name.topic, name.partition).is_some();
             return Err(if exists {
@@ -49,21 +49,21 @@ impl Hosting {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         match replica.with(|state| state.future.clone()) {
-            Some(future) if Arc::ptr_eq(&future.dir, to) => return Ok(()),
+            Some(future) if Arc::ptr_eq(&future.dir, destination) => return Ok(()),
             Some(future) if future.dir.hangs() => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
             // Cancel the move to another directory, and delete its future log.
             Some(_) => moves.cancel(&replica, true),
             None => {}
         }
-        self.preferred.remove(name);
-        if replica.location().dir.number == to.number {
+        self.preferred_dirs.remove(name);
+        if replica.location().dir.number == destination.number {
             return Ok(());
         }
         let config = log_config(&replica.settings(), name.partition);
-        let created = to.storage.create_future(name, replica.topic_id, config);
-        let log = to.ok_or_fail(created).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
+        let created = destination.storage.create_future(name, replica.topic_id, config);
+        let log = destination.ok_or_fail(created).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
         tracing::debug!("{name}: starting to move to log dir {path}");
-        moves.begin(&replica, FutureLog::new(Arc::clone(to), log));
+        moves.begin(&replica, FutureLog::new(Arc::clone(destination), log));
         Ok(())
     }
 }

@@ -62,20 +62,24 @@ impl Hosting {
         }
         let loaded = match self.logs.found.remove(&name) {
             // `?` returns if the disk fails. The log of another topic gives `None`, so a new log is created.
-            Some((dir, loaded)) => claim(&dir, loaded, topic)?.map(|loaded| (dir, loaded)),
+            Some((dir, loaded)) => claim_log(&dir, loaded, topic)?.map(|loaded| (dir, loaded)),
             None => self.claim_future(&name, topic.id, assigned_dir),
         };
         // `loss_of` suspects a loss if the metadata assigns a directory that this broker does not have. For
         // an ineligible replica, however, that directory is only the placeholder. It is then no sign of a
         // loss, unless the log is missing at startup, because it may have been on a disk that is gone.
-        let is_explained =
+        let ignores_assigned_dir =
             assigned_dir == directory::INELIGIBLE && (loaded.is_some() || !self.is_first_image);
         let (dir, LoadedLog { mut log, producers }) = match loaded {
             Some(loaded) => loaded,
             None => self.create_log(name.clone(), topic.id, assigned, settings)?,
         };
         log.update_config(log_config(settings, number));
-        let loss = self.loss_of(&name, &log, if is_explained { directory::UNASSIGNED } else { assigned_dir });
+        let loss = self.loss_of(
+            &name,
+            &log,
+            if ignores_assigned_dir { directory::UNASSIGNED } else { assigned_dir },
+        );
         dir.fail_on_error(log.set_loss(loss));
         // Count the loss for the metric, unless the replica is being recreated after `salvage_if_elected`, in
         // which case it was counted at startup.
@@ -146,8 +150,8 @@ impl Hosting {
         // True if startup found a log with synced records missing, and `log` lacks some of those records.
         let was_missing = self.logs.missing.remove(name).is_some_and(|(dir, missing)| {
             dir.fail_on_error(dir.storage.forget_missing(name));
-            let is_meant = missing.topic_id.is_zero() || missing.topic_id == log.topic_id();
-            is_meant && log.log_end() < missing.synced
+            let is_same_topic = missing.topic_id.is_zero() || missing.topic_id == log.topic_id();
+            is_same_topic && log.log_end() < missing.synced
         });
         // A directory without an id may be the assigned one.
         let is_known =
@@ -188,11 +192,11 @@ impl Hosting {
         };
         match dir.create(&name, topic, log_config(settings, name.partition)) {
             Ok(log) => {
-                self.preferred.remove(&name);
+                self.preferred_dirs.remove(&name);
                 Some((dir, LoadedLog { log, producers: Default::default() }))
             }
             Err(error) => {
-                self.forget_choice(&dir);
+                self.uncount_log(&dir);
                 if error.is_temporary() {
                     self.pending_creations.insert(name);
                 }
@@ -202,7 +206,7 @@ impl Hosting {
     }
 
     /// Chooses the log directory of a new log, and counts the log there. Call
-    /// [`forget_choice`](Self::forget_choice) if the log is not created.
+    /// [`uncount_log`](Self::uncount_log) if the log is not created.
     pub(super) fn choose_dir(&mut self, name: &TopicPartition, assigned_dir: Uuid) -> Option<Arc<Dir>> {
         if self.pending_removals.iter().any(|(replica, _)| replica.name == *name) {
             // The previous log with this name is not removed yet, and the next startup could mistake it for
@@ -210,7 +214,7 @@ impl Hosting {
             return None;
         }
         let config = self.components.registry.config();
-        let preferred = self.preferred.get(name).copied();
+        let preferred = self.preferred_dirs.get(name).copied();
         self.count_logs();
         let dir = self.components.dirs.choose(&config, name, assigned_dir, preferred, &self.log_counts)?;
         self.log_counts[dir.number] += 1;
@@ -218,7 +222,7 @@ impl Hosting {
     }
 
     /// Undoes the counting of a log by [`choose_dir`](Self::choose_dir).
-    pub(super) fn forget_choice(&mut self, dir: &Dir) {
+    pub(super) fn uncount_log(&mut self, dir: &Dir) {
         self.log_counts[dir.number] -= 1;
     }
 
@@ -253,21 +257,21 @@ impl Hosting {
     /// Finds the future log of a move that began before the restart. Truncates it to the part that equals the
     /// log.
     fn take_future(&mut self, dir: &Arc<Dir>, log: &Log) -> Option<Arc<FutureLog>> {
-        let (to, mut copy) = self.logs.futures.remove(log.partition())?;
-        let is_of_log = copy.topic_id() == log.topic_id();
+        let (destination, mut copy) = self.logs.futures.remove(log.partition())?;
+        let has_same_topic_id = copy.topic_id() == log.topic_id();
         match FutureLogAction::of(
             log.loss().is_some(),
             copy.loss().is_some(),
-            is_of_log,
-            !Arc::ptr_eq(dir, &to),
+            has_same_topic_id,
+            !Arc::ptr_eq(dir, &destination),
         ) {
             FutureLogAction::KeepAsStray => {
-                keep_as_stray(&to, copy, "it is an unfinished copy of a log that has lost records")
+                keep_as_stray(&destination, copy, "it is an unfinished copy of a log that has lost records")
             }
-            FutureLogAction::Delete => to.remove(copy),
+            FutureLogAction::Delete => destination.remove(copy),
             FutureLogAction::Continue => {
-                to.ok_or_fail(future_log::truncate_to_match(&mut copy, log))?;
-                return Some(FutureLog::new(to, copy));
+                destination.ok_or_fail(future_log::truncate_to_match(&mut copy, log))?;
+                return Some(FutureLog::new(destination, copy));
             }
         }
         None
@@ -286,18 +290,18 @@ impl Hosting {
             assigned.is_some() && assigned == dir.id()
         };
         // Prefer the assigned directory, then the current topic id, then the later epoch and log end.
-        let rank = |one: &(Arc<Dir>, LoadedLog)| {
-            let log = &one.1.log;
+        let rank = |candidate: &(Arc<Dir>, LoadedLog)| {
+            let log = &candidate.1.log;
             let is_of_topic = image.topic(&log.partition().topic).is_some_and(|it| it.id == log.topic_id());
-            (is_assigned(one), is_of_topic, log.epochs().last().map(|(epoch, _)| *epoch), log.log_end())
+            (is_assigned(candidate), is_of_topic, log.epochs().last().map(|(epoch, _)| *epoch), log.log_end())
         };
-        for mut other in std::mem::take(&mut self.logs.duplicates) {
-            if let Some(kept) = self.logs.found.get_mut(other.1.log.partition())
-                && rank(&other) > rank(kept)
+        for mut duplicate in std::mem::take(&mut self.logs.duplicates) {
+            if let Some(kept) = self.logs.found.get_mut(duplicate.1.log.partition())
+                && rank(&duplicate) > rank(kept)
             {
-                std::mem::swap(kept, &mut other);
+                std::mem::swap(kept, &mut duplicate);
             }
-            keep_as_stray(&other.0, other.1.log, "another log dir has a newer log of this partition");
+            keep_as_stray(&duplicate.0, duplicate.1.log, "another log dir has a newer log of this partition");
         }
         // An old log that cannot be opened stays where it is, but must not keep the new one offline.
         self.logs.corrupt.retain(|name| !self.logs.found.get(name).is_some_and(is_assigned));
@@ -333,7 +337,7 @@ impl Hosting {
 
 /// Checks that a log that was found on disk belongs to `topic`. Returns `Some(None)` if it belongs to another
 /// topic and was turned into a stray directory, and `None` if the disk failed.
-fn claim(dir: &Dir, mut loaded: LoadedLog, topic: &Topic) -> Option<Option<LoadedLog>> {
+fn claim_log(dir: &Dir, mut loaded: LoadedLog, topic: &Topic) -> Option<Option<LoadedLog>> {
     let name = loaded.log.partition().clone();
     let id = loaded.log.topic_id();
     if id == TopicId::ZERO {

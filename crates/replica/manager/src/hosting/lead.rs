@@ -18,7 +18,12 @@ use crate::{PendingLeader, Replica};
 impl Hosting {
     /// Collects what a leader needs to know from the metadata: its epochs, the replicas, the ISR and the
     /// settings.
-    pub(super) fn term(&self, replica: &Replica, assigned: &Assigned, settings: &TopicConfig) -> LeaderTerm {
+    pub(super) fn leader_term(
+        &self,
+        replica: &Replica,
+        assigned: &Assigned,
+        settings: &TopicConfig,
+    ) -> LeaderTerm {
         LeaderTerm::of(
             assigned,
             self.brokers.clone(),
@@ -70,7 +75,7 @@ impl Hosting {
         {
             return;
         }
-        self.lead(replica, assigned, self.term(replica, assigned, &replica.settings()));
+        self.lead(replica, assigned, self.leader_term(replica, assigned, &replica.settings()));
         self.components.registry.next_generation();
         self.report_changes();
     }

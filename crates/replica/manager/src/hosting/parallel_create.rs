@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Minimum number of new partitions for parallel creation. For fewer, the threads cost more than they save.
-const MANY: usize = 64;
+const MIN_PARALLEL_LOGS: usize = 64;
 /// Maximum number of threads. It is small, because the file system serializes the creation of subdirectories
 /// within one log directory.
 const THREADS: usize = 4;
@@ -31,15 +31,15 @@ impl Hosting {
     /// Creates the logs of the topic's new partitions in parallel if there are many, and leaves them for
     /// `create` to pick up. Errors are ignored here, because `create` tries the missing logs again and
     /// handles the error.
-    pub(super) fn create_many(
+    pub(super) fn create_logs_in_parallel(
         &mut self,
         topic: &Topic,
         hosted: Option<&HostedTopic>,
         settings: &Arc<TopicConfig>,
     ) {
-        let planned = self.plan(topic, hosted);
-        if planned.len() < MANY {
-            return planned.iter().for_each(|planned| self.forget_choice(&planned.dir));
+        let planned = self.plan_logs(topic, hosted);
+        if planned.len() < MIN_PARALLEL_LOGS {
+            return planned.iter().for_each(|planned| self.uncount_log(&planned.dir));
         }
         let create = |PlannedLog { name, dir }: &PlannedLog| {
             if dir.is_offline() {
@@ -51,24 +51,24 @@ impl Hosting {
         let logs = in_parallel(planned.iter().collect(), threads, create);
         for (PlannedLog { name, dir }, log) in planned.iter().zip(logs) {
             let Some(log) = log else {
-                self.forget_choice(dir);
+                self.uncount_log(dir);
                 continue;
             };
-            self.preferred.remove(name);
+            self.preferred_dirs.remove(name);
             let loaded = LoadedLog { log, producers: Default::default() };
             self.logs.found.insert(name.clone(), (Arc::clone(dir), loaded));
         }
     }
 
     /// Chooses a directory for each new partition without a log. Returns nothing if there are too few.
-    fn plan(&mut self, topic: &Topic, hosted: Option<&HostedTopic>) -> Vec<PlannedLog> {
+    fn plan_logs(&mut self, topic: &Topic, hosted: Option<&HostedTopic>) -> Vec<PlannedLog> {
         let node = self.components.registry.node;
         let is_new = |number, assigned: &Assigned| {
             assigned.is_replica(node) && hosted.is_none_or(|topic| topic.partition(number).is_none())
         };
         // If a directory is offline, `create` must decide for each partition whether its log may be there.
         if self.components.dirs.offline_count() > 0
-            || topic.iter().filter(|(n, new)| is_new(*n, new)).count() < MANY
+            || topic.iter().filter(|(n, new)| is_new(*n, new)).count() < MIN_PARALLEL_LOGS
         {
             return Vec::new();
         }

@@ -317,8 +317,8 @@ impl Dirs {
         if self.opened.len() > 1 {
             let probes: Vec<_> = self.online().filter_map(|dir| Some((dir, dir.probe()?))).collect();
             for (dir, number) in probes {
-                let gives_up = || dir.hangs() || dir.is_offline() || dir.threads.probe.alarm.is_stopped();
-                dir.activity.wait_for_probe(number, gives_up);
+                let should_stop = || dir.hangs() || dir.is_offline() || dir.threads.probe.alarm.is_stopped();
+                dir.activity.wait_for_probe(number, should_stop);
             }
         }
     }
@@ -353,7 +353,7 @@ impl Dirs {
     ///
     /// # Errors
     /// `LOG_DIR_NOT_FOUND`; `KAFKA_STORAGE_ERROR` if the directory is offline or hangs.
-    pub(crate) fn at(&self, path: &Path) -> Result<&Arc<Dir>, ErrorCode> {
+    pub(crate) fn by_path(&self, path: &Path) -> Result<&Arc<Dir>, ErrorCode> {
         // Compared as text, because Kafka accepts no other spelling of the same path.
         let same = |dir: &Path| dir.as_os_str() == path.as_os_str();
         match self.opened.iter().find(|dir| same(dir.path())) {

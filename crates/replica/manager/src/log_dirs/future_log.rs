@@ -23,7 +23,7 @@ use crate::producer_state::{self, ABORTED_STEP};
 pub(crate) const CHUNK: usize = 1 << 20;
 
 /// Value of [`FutureLog::truncate_at`] if no truncation is pending.
-const NONE: Offset = Offset::MAX;
+const NO_TRUNCATION: Offset = Offset::MAX;
 
 /// The copy of a log in the destination directory of a move.
 pub(crate) struct FutureLog {
@@ -51,7 +51,7 @@ impl FutureLog {
             dir,
             reader: log.reader(),
             log: Mutex::new(Some(log)),
-            truncate_at: AtomicI64::new(NONE),
+            truncate_at: AtomicI64::new(NO_TRUNCATION),
             assignment_requested: AtomicBool::new(false),
             assigned: AtomicBool::new(false),
         })
@@ -79,9 +79,9 @@ impl FutureLog {
 
     fn finish_truncation(&self, log: &mut Log) -> Result<(), FutureLogError> {
         let end = self.truncate_at.load(Ordering::Acquire);
-        if end != NONE {
+        if end != NO_TRUNCATION {
             log.truncate_to(end).map_err(FutureLogError::Write)?;
-            self.truncate_at.store(NONE, Ordering::Release);
+            self.truncate_at.store(NO_TRUNCATION, Ordering::Release);
         }
         Ok(())
     }
@@ -108,7 +108,7 @@ impl FutureLog {
     ) -> Option<(Log, Option<PathBuf>)> {
         let mut slot = self.log.lock();
         let log = slot.as_mut()?;
-        if let Err(error) = self.finish_truncation(log).and_then(|()| complete(log, old, partition)) {
+        if let Err(error) = self.finish_truncation(log).and_then(|()| complete_copy(log, old, partition)) {
             match error {
                 FutureLogError::Read(ReadError::StorageError(error)) => from.fail(&error),
                 FutureLogError::Write(error) => self.dir.fail(&error),
@@ -159,8 +159,8 @@ fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usiz
     let first = batches.first().map_or(from, |batch| batch.header.base_offset.min(from));
     // The copy must restart at `first` if the next records were deleted before they were copied, or if this
     // is the first chunk and the log does not start at 0.
-    let behind = log.log_end() < start || (log.log_start() == log.log_end() && log.log_end() != first);
-    if behind {
+    let must_restart = log.log_end() < start || (log.log_start() == log.log_end() && log.log_end() != first);
+    if must_restart {
         log.truncate_fully_and_start_at(first).map_err(FutureLogError::Write)?;
     }
     if !batches.is_empty() {
@@ -174,7 +174,7 @@ fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usiz
 
 /// Copies the remaining batches of `old`, along with its leader epochs, data loss flag, high watermark and
 /// producer state.
-fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), FutureLogError> {
+fn complete_copy(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), FutureLogError> {
     let source = old.reader();
     while log.log_end() < source.log_end() || log.log_start() < source.log_start() {
         let before = (log.log_end(), log.log_start());
@@ -275,7 +275,7 @@ mod tests {
         future.truncate_at.fetch_min(1, Ordering::AcqRel);
         assert!(copied(&future, &log));
         assert_eq!(future.reader.epochs(), [(0, 0), (1, 1)]);
-        assert_eq!((future.reader.log_end(), future.truncate_at.load(Ordering::Acquire)), (3, NONE));
+        assert_eq!((future.reader.log_end(), future.truncate_at.load(Ordering::Acquire)), (3, NO_TRUNCATION));
     }
 
     #[test]

@@ -38,9 +38,9 @@ struct Queue {
     /// Logs that need a sync and that no thread has taken yet.
     due: VecDeque<Arc<LogReader>>,
     /// The waiters of each log that is due or being synced, by the address of the log.
-    jobs: HashMap<usize, Vec<SyncWaiter>>,
+    waiters: HashMap<usize, Vec<SyncWaiter>>,
     /// The waiters whose sync is running, by the address of the log.
-    taken: HashMap<usize, Arc<[SyncWaiter]>>,
+    running_waiters: HashMap<usize, Arc<[SyncWaiter]>>,
     threads: Vec<Thread>,
     /// Number of threads that are waiting and have not been notified yet.
     idle: usize,
@@ -102,12 +102,12 @@ impl Syncer {
         if queue.stopped {
             return pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        let job = SyncWaiter { up_to, pending };
+        let waiter = SyncWaiter { up_to, pending };
         // The log is already due or being synced, so it must not be queued a second time.
-        if let Some(jobs) = queue.jobs.get_mut(&address(&log)) {
-            return jobs.push(job);
+        if let Some(waiters) = queue.waiters.get_mut(&address(&log)) {
+            return waiters.push(waiter);
         }
-        queue.jobs.insert(address(&log), vec![job]);
+        queue.waiters.insert(address(&log), vec![waiter]);
         queue.due.push_back(log);
         // A busy thread checks the queue before it sleeps, and needs no notification.
         if queue.idle > 0 && queue.busy() < self.shared.allowed_threads(&queue) {
@@ -121,9 +121,9 @@ impl Syncer {
     /// itself is not canceled.
     pub(crate) fn fail_waiting(&self, log: &Arc<LogReader>) {
         let queue = self.shared.queue.lock();
-        let taken = queue.taken.get(&address(log)).into_iter().flat_map(|jobs| jobs.iter());
-        let queued = queue.jobs.get(&address(log)).into_iter().flatten();
-        taken.chain(queued).for_each(|job| job.pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR));
+        let taken = queue.running_waiters.get(&address(log)).into_iter().flat_map(|waiters| waiters.iter());
+        let queued = queue.waiters.get(&address(log)).into_iter().flatten();
+        taken.chain(queued).for_each(|waiter| waiter.pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR));
     }
 
     /// Completes the queued syncs, then ends the threads.
@@ -157,27 +157,27 @@ impl SyncState {
 
     /// The loop of a sync thread. A log that has received new waiters during its sync is queued again.
     fn work(self: &Arc<Self>) {
-        let mut next = self.next(&mut self.queue.lock());
-        while let Some((log, jobs)) = next {
-            let took = self.complete(&log, &jobs);
+        let mut next = self.take_next_log(&mut self.queue.lock());
+        while let Some((log, waiters)) = next {
+            let took = self.sync_and_notify(&log, &waiters);
             let mut queue = self.queue.lock();
-            queue.taken.remove(&address(&log));
+            queue.running_waiters.remove(&address(&log));
             queue.last_sync = took.unwrap_or(queue.last_sync);
-            if queue.jobs.get(&address(&log)).is_some_and(|jobs| !jobs.is_empty()) {
+            if queue.waiters.get(&address(&log)).is_some_and(|waiters| !waiters.is_empty()) {
                 queue.due.push_back(log);
             } else {
-                queue.jobs.remove(&address(&log));
+                queue.waiters.remove(&address(&log));
                 // An idle thread must not hold on to a log, because that would keep the log directory locked.
                 drop(log);
             }
-            next = self.next(&mut queue);
+            next = self.take_next_log(&mut queue);
         }
     }
 
     /// Syncs a log and notifies its waiters. Returns the duration of the sync. `None` if an earlier sync has
     /// covered the records.
-    fn complete(&self, log: &Arc<LogReader>, jobs: &[SyncWaiter]) -> Option<Duration> {
-        let is_due = jobs.iter().any(|job| job.up_to > log.recovery_point());
+    fn sync_and_notify(&self, log: &Arc<LogReader>, waiters: &[SyncWaiter]) -> Option<Duration> {
+        let is_due = waiters.iter().any(|waiter| waiter.up_to > log.recovery_point());
         let started = self.clock.monotonic();
         let is_synced = !is_due || log.sync_up_to(log.log_end()).inspect_err(&self.on_failure).is_ok();
         let took = self.clock.monotonic().saturating_sub(started);
@@ -185,15 +185,19 @@ impl SyncState {
             log.background().record_sync(took);
             self.slow.add(DiskCall::Sync, took);
         }
-        for SyncWaiter { pending, .. } in jobs {
-            if is_synced { pending.step() } else { pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR) }
+        for SyncWaiter { pending, .. } in waiters {
+            if is_synced {
+                pending.complete_step()
+            } else {
+                pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR)
+            }
         }
         is_due.then_some(took)
     }
 
     /// Waits for a log that is due, and takes its waiters. Returns `None` once the syncer is stopped and the
     /// queue is empty.
-    fn next(
+    fn take_next_log(
         self: &Arc<Self>,
         queue: &mut MutexGuard<'_, Queue>,
     ) -> Option<(Arc<LogReader>, Arc<[SyncWaiter]>)> {
@@ -202,10 +206,10 @@ impl SyncState {
                 && let Some(log) = queue.due.pop_front()
             {
                 self.wake_or_add_thread(queue);
-                let jobs = queue.jobs.get_mut(&address(&log)).map(std::mem::take);
-                let jobs = Arc::from(jobs.unwrap_or_default());
-                queue.taken.insert(address(&log), Arc::clone(&jobs));
-                return Some((log, jobs));
+                let waiters = queue.waiters.get_mut(&address(&log)).map(std::mem::take);
+                let waiters = Arc::from(waiters.unwrap_or_default());
+                queue.running_waiters.insert(address(&log), Arc::clone(&waiters));
+                return Some((log, waiters));
             }
             if queue.stopped {
                 return None;

@@ -245,7 +245,7 @@ impl Cleaner {
             }
             Ok(None) => {}
             Err(error) => {
-                if let Some(wait) = report(&replica, &log.location, &error) {
+                if let Some(wait) = report_failure(&replica, &log.location, &error) {
                     let retry = self.registry.clock.ticks().plus(wait);
                     let space = if is_full(&error) { space } else { None };
                     self.state.lock().failed.insert(replica.id(), FailedCleaning { retry, repairs, space });
@@ -354,7 +354,7 @@ fn dirtiness(replica: &Replica, now: Millis) -> Option<DirtyRange> {
 }
 
 /// Logs why a log was not cleaned. Returns the time until the next attempt, in ms.
-fn report(replica: &Replica, location: &LogLocation, error: &StorageError) -> Option<i64> {
+fn report_failure(replica: &Replica, location: &LogLocation, error: &StorageError) -> Option<i64> {
     let name = &replica.name;
     if location.reader.is_removed() || location.dir.is_offline() {
         return None;

@@ -178,9 +178,9 @@ impl DirScheduler {
     /// has changed.
     pub(crate) fn checkpoint_high_watermarks(&self) {
         let dir = &self.dir;
-        let mut any = dir.storage.has_lowered_high_watermarks();
-        self.components.registry.each_in(dir, |replica| any |= replica.store_high_watermark());
-        if any && !dir.is_offline() {
+        let mut has_changed = dir.storage.has_lowered_high_watermarks();
+        self.components.registry.each_in(dir, |replica| has_changed |= replica.store_high_watermark());
+        if has_changed && !dir.is_offline() {
             dir.fail_on_error(dir.storage.write_kafka_checkpoints());
         }
     }

@@ -171,7 +171,7 @@ impl ProduceRefusal {
         Self { message, lacks_memory: true, ..Self::code(ErrorCode::NOT_ENOUGH_REPLICAS) }
     }
 
-    fn of_batch(refusal: BatchRejection, log_start: Offset) -> Self {
+    fn from_rejection(refusal: BatchRejection, log_start: Offset) -> Self {
         // Kafka reports the log start offset only with errors of individual records.
         let is_batch_error = matches!(
             refusal.code,
@@ -512,7 +512,7 @@ impl Replica {
         };
         debug!("{}: refused a batch: {}", self.name, refusal.message);
         self.count_invalid(&refusal);
-        let refusal = ProduceRefusal::of_batch(refusal, self.view().log_start);
+        let refusal = ProduceRefusal::from_rejection(refusal, self.view().log_start);
         // Validate again without the inspector, to find out whether only the inspector rejects the batch.
         // `OPERATION_NOT_ATTEMPTED` merely postpones the batch.
         if is_inspected
@@ -613,7 +613,7 @@ fn validate_batch(
     let has_long_inspection = inspector.as_ref().is_some_and(|inspector| {
         BatchHeader::parse(records).is_ok_and(|header| inspector.expects_long_work(&header))
     });
-    let mut pass = |rules: &ProduceRules<'_>, may_take_long| {
+    let mut run_validation = |rules: &ProduceRules<'_>, may_take_long| {
         if let Some(inspector) = &mut inspector {
             inspector.begin(may_take_long);
         }
@@ -621,19 +621,19 @@ fn validate_batch(
     };
     if rules.origin == validate::Origin::Coordinator {
         // A coordinator holds its lock during the append, so it must not queue behind the batches of clients.
-        return pass(&rules, true);
+        return run_validation(&rules, true);
     }
-    let expected = (records.len() as u64).saturating_mul(USUAL_COMPRESSION_RATIO).saturating_add(4096);
+    let expected_bytes = (records.len() as u64).saturating_mul(USUAL_COMPRESSION_RATIO).saturating_add(4096);
     if has_long_inspection
-        || expected >= rules.max_uncompressed_bytes
-        || (expected > LONG_COMPRESSION && recompresses(records, &rules))
+        || expected_bytes >= rules.max_uncompressed_bytes
+        || (expected_bytes > LONG_COMPRESSION && recompresses(records, &rules))
     {
-        return LONG_CHECKS.run(|| pass(&rules, true));
+        return LONG_CHECKS.run(|| run_validation(&rules, true));
     }
     // The uncompressed size is not known in advance, so try on this thread with a low limit first.
-    match pass(&ProduceRules { max_uncompressed_bytes: expected, ..rules }, false) {
+    match run_validation(&ProduceRules { max_uncompressed_bytes: expected_bytes, ..rules }, false) {
         Err(refusal) if refusal.code == ErrorCode::MESSAGE_TOO_LARGE => {
-            LONG_CHECKS.run(|| pass(&rules, true))
+            LONG_CHECKS.run(|| run_validation(&rules, true))
         }
         checked => checked,
     }

@@ -80,7 +80,7 @@ impl Replica {
         }
         let low_watermark = state.partition.low_watermark();
         for (_, done) in state.deletions.extract_if(.., |(to, _)| *to <= low_watermark) {
-            done.step();
+            done.complete_step();
         }
     }
 }

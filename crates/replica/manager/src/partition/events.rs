@@ -176,7 +176,7 @@ impl Replica {
                 // hold the only copy, so it syncs the records before they are acknowledged.
                 location.dir.syncer.sync(Arc::clone(&location.reader), end, pending);
             } else {
-                pending.step();
+                pending.complete_step();
             }
         }
     }
@@ -267,7 +267,7 @@ impl ReplicaLog for DiskLog<'_> {
         Some(if is_same {
             producers.clone()
         } else {
-            self.replica.replay(self.log, self.producer_state_incomplete)
+            self.replica.replay_producers(self.log, self.producer_state_incomplete)
         })
     }
 

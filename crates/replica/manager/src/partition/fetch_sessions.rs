@@ -53,7 +53,7 @@ struct State {
 #[derive(Debug, Default)]
 struct Slot {
     /// The replica that is subscribed for this slot; empty if there is none.
-    reporter: Weak<Replica>,
+    replica: Weak<Replica>,
     is_changed: bool,
 }
 
@@ -115,7 +115,7 @@ impl SessionChanges {
     }
 
     /// Marks a slot as changed, without waking a request.
-    pub fn add(&self, slot: usize) {
+    pub fn mark_changed(&self, slot: usize) {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.slot(slot).is_changed, true) {
             state.changed.push(slot);
@@ -129,11 +129,11 @@ impl SessionChanges {
     }
 
     /// Unsubscribes a slot, so that another partition can use it.
-    pub fn forget(&self, slot: usize) {
+    pub fn unsubscribe(&self, slot: usize) {
         let reporter = {
             let mut state = self.state.lock();
             state.read_count += 1;
-            std::mem::take(&mut state.slot(slot).reporter)
+            std::mem::take(&mut state.slot(slot).replica)
         };
         if let Some(replica) = reporter.upgrade() {
             replica.sessions(self.for_follower).remove(self, slot);
@@ -147,7 +147,7 @@ impl SessionChanges {
             state.read_count += 1;
             state.slots.len()
         };
-        (0..slots).for_each(|slot| self.forget(slot));
+        (0..slots).for_each(|slot| self.unsubscribe(slot));
         // This byte count exceeds what any long poll waits for.
         self.wake(usize::MAX);
     }
@@ -173,14 +173,14 @@ impl SessionSubscribers {
         }
         let mut list = self.list.lock();
         list.retain(|(changes, slot)| {
-            changes.add(*slot);
+            changes.mark_changed(*slot);
             // The subscription is dropped if there are new records and no request waits for more. That is
             // safe, because after `wake`, the session's next request reads this replica again before it
             // waits.
             let stays = bytes.is_none_or(|bytes| changes.wake(bytes));
             if !stays {
                 let mut state = changes.state.lock();
-                let reporter = &mut state.slot(*slot).reporter;
+                let reporter = &mut state.slot(*slot).replica;
                 if std::ptr::eq(reporter.as_ptr(), replica) {
                     *reporter = Weak::new();
                 }
@@ -202,9 +202,9 @@ impl SessionSubscribers {
         let mut list = self.list.lock();
         let mut state = changes.state.lock();
         if state.read_count == cursor.read_count
-            && !std::ptr::eq(state.slot(slot).reporter.as_ptr(), &**replica)
+            && !std::ptr::eq(state.slot(slot).replica.as_ptr(), &**replica)
         {
-            state.slot(slot).reporter = Arc::downgrade(replica);
+            state.slot(slot).replica = Arc::downgrade(replica);
             if list.len() == list.capacity() {
                 // Most replicas have one or two sessions, and `push` would make room for four.
                 let more = list.len() / 2 + 1;
@@ -218,7 +218,7 @@ impl SessionSubscribers {
 
     fn remove(&self, changes: &SessionChanges, slot: usize) {
         let mut list = self.list.lock();
-        list.retain(|(held, number)| *number != slot || !std::ptr::eq(&**held, changes));
+        list.retain(|(subscriber, number)| *number != slot || !std::ptr::eq(&**subscriber, changes));
         if list.is_empty() {
             list.shrink_to_fit();
         }

@@ -32,7 +32,7 @@ impl Replica {
         disk_state: DiskState,
         f: impl FnOnce(&mut ReplicaState) -> T,
     ) -> Option<T> {
-        self.with_guard_unless(disk_state, |owned| f(owned))
+        self.with_guard_unless(disk_state, |state| f(state))
     }
 
     /// Same as [`with`](Self::with), for callers of [`with_state_unlocked`](Self::with_state_unlocked).
@@ -77,7 +77,7 @@ impl Replica {
         disk_state: DiskState,
         f: impl FnOnce(&ReplicaState) -> T,
     ) -> Option<T> {
-        blocking::lock_unless(&self.state, || self.has_reached(disk_state)).map(|owned| f(&owned))
+        blocking::lock_unless(&self.state, || self.has_reached(disk_state)).map(|state| f(&state))
     }
 
     /// Makes the producers of a hung replica retry at another broker. Fails the requests that wait for other

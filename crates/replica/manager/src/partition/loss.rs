@@ -23,7 +23,9 @@ impl Replica {
             let mut effects = Effects::default();
             if state.partition.awaits_store() {
                 let dir = &self.location().dir;
-                dir.activity.run_write(|| store(state).and_then(|()| dir.storage.sync_store())).ok()?;
+                dir.activity
+                    .run_write(|| store_loss_flag(state).and_then(|()| dir.storage.sync_store()))
+                    .ok()?;
                 state.partition.on_loss_stored(self.clock.ticks(), &mut effects);
             }
             Some(self.publish(state, &effects))
@@ -33,7 +35,7 @@ impl Replica {
 }
 
 /// Writes the partition's data loss flag to the RocksDB store, without a sync.
-pub(crate) fn store(state: &mut ReplicaState) -> Result<(), StorageError> {
+pub(crate) fn store_loss_flag(state: &mut ReplicaState) -> Result<(), StorageError> {
     let Some(log) = &mut state.log else { return Ok(()) };
     log.set_loss(state.partition.loss())
 }

@@ -10,9 +10,9 @@
 //!   size.
 //!
 //! After a truncation, the state is rebuilt from the last snapshot and the later batches
-//! ([`Replica::replay`]). If some of them are corrupt, the result is *incomplete*: it may lack producers or
-//! abort markers, so it is never saved. It is rebuilt again once the batches have been repaired from another
-//! replica.
+//! ([`Replica::replay_producers`]). If some of them are corrupt, the result is *incomplete*: it may lack
+//! producers or abort markers, so it is never saved. It is rebuilt again once the batches have been repaired
+//! from another replica.
 
 mod memory;
 
@@ -69,25 +69,25 @@ impl ReplicaState {
             return Ok(false);
         };
         let all = producers.all_aborted();
-        let end = log.reader().aborted_end();
+        let stored_end = log.reader().aborted_end();
         if all.len() < 2 * KEPT_ABORTED || self.producer_state_incomplete {
             return Ok(false);
         }
         // Of the transactions that are due to leave memory, select those that the RocksDB store lacks.
         let older = &all[..all.len() - KEPT_ABORTED];
-        let next = &older[older.partition_point(|stored| stored.last_offset < end)..];
-        if next.is_empty() {
-            producers.release_aborted(end);
+        let unstored = &older[older.partition_point(|stored| stored.last_offset < stored_end)..];
+        if unstored.is_empty() {
+            producers.release_aborted(stored_end);
             return Ok(false);
         }
-        log.store_aborted(&next[..next.len().min(ABORTED_STEP)]).map(|()| true)
+        log.store_aborted(&unstored[..unstored.len().min(ABORTED_STEP)]).map(|()| true)
     }
 }
 
 impl Replica {
     /// Rebuilds the producer state from the log. If some batches cannot be read, sets `is_incomplete` and
     /// requests a repair.
-    pub(crate) fn replay(&self, log: &Log, is_incomplete: &mut bool) -> ProducerTable {
+    pub(crate) fn replay_producers(&self, log: &Log, is_incomplete: &mut bool) -> ProducerTable {
         let dir = &self.location().dir;
         let (producers, error) = dir.activity.run_long(|| producer_state::replay(log, &dir.producer_memory));
         *is_incomplete = error.is_some();
@@ -109,7 +109,7 @@ impl Replica {
             let Some(log) = log else {
                 return (true, Default::default());
             };
-            let producers = self.replay(log, &mut state.producer_state_incomplete);
+            let producers = self.replay_producers(log, &mut state.producer_state_incomplete);
             state.partition.set_producers(producers);
             (
                 !state.producer_state_incomplete,
@@ -136,8 +136,8 @@ impl Replica {
         self.store_aborted();
         self.with(|state| {
             let size = state.partition.producers().snapshot_size();
-            let has_none = state.log.as_ref().is_some_and(|log| log.producer_snapshot().is_none());
-            if size <= CHEAP_SNAPSHOT || has_none || state.bytes_since_snapshot >= GROWTH * size {
+            let lacks_snapshot = state.log.as_ref().is_some_and(|log| log.producer_snapshot().is_none());
+            if size <= CHEAP_SNAPSHOT || lacks_snapshot || state.bytes_since_snapshot >= GROWTH * size {
                 state.snapshot_producers();
             }
         });

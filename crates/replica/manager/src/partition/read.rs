@@ -195,9 +195,9 @@ impl Replica {
     fn build_read_result(&self, view: PartitionView, request: &ReadRequest, slice: LogSlice) -> ReadResult {
         let aborted = (request.reader == FetchIsolation::Committed).then(|| {
             // Most logs have no aborted transactions, and then no lock is needed.
-            let has_none =
+            let has_no_aborts =
                 slice.is_empty() || (!view.has_aborted && self.location().reader.aborted_end() == 0);
-            if has_none { Some(Vec::new()) } else { self.aborted(request.position.from..slice.end) }
+            if has_no_aborts { Some(Vec::new()) } else { self.aborted(request.position.from..slice.end) }
         });
         // The reader needs the aborted transactions, but the lookup has failed.
         if aborted == Some(None) {

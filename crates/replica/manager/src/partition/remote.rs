@@ -78,7 +78,7 @@ pub trait RemoteLogs: Send + Sync + 'static {
     ///
     /// # Errors
     /// As for [`read`](Self::read).
-    fn head(
+    fn remote_prefix(
         &self,
         replica: &Replica,
         end: Offset,

@@ -24,7 +24,7 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
-    fn of(&self, is_follower: bool) -> &Readers {
+    fn readers(&self, is_follower: bool) -> &Readers {
         if is_follower { &self.followers } else { &self.consumers }
     }
 }
@@ -149,7 +149,7 @@ impl Replica {
 
     /// Returns the fetch sessions of followers, or those of consumers.
     pub(crate) fn sessions(&self, is_follower: bool) -> &SessionSubscribers {
-        &self.waiters.of(is_follower).sessions
+        &self.waiters.readers(is_follower).sessions
     }
 }
 
@@ -159,14 +159,14 @@ impl LongPoll {
     /// removal or a failed log directory. The caller must then read again instead of waiting.
     #[must_use]
     pub fn watch(&self, replica: &Replica, seen: &PartitionView, follower: bool) -> bool {
-        replica.waiters.of(follower).polls.register(self.waiter());
+        replica.waiters.readers(follower).polls.register(self.waiter());
         fence(Ordering::SeqCst);
         // Selects the fields of a view whose change could end this reader's wait.
-        let relevant = |view: &PartitionView| {
+        let watched_fields = |view: &PartitionView| {
             let end = if follower { view.log_end } else { view.high_watermark };
             let stable = (!follower).then_some(view.last_stable_offset);
             (end, stable, view.leader, view.leader_epoch, view.downloads)
         };
-        replica.is_in_service() && relevant(&replica.view()) == relevant(seen)
+        replica.is_in_service() && watched_fields(&replica.view()) == watched_fields(seen)
     }
 }

@@ -210,7 +210,7 @@ impl Assignments {
     }
 
     /// Processes a response. Returns true if some assignments must be sent again.
-    fn finish(
+    fn handle_response(
         &self,
         mut sent: ReplicaDirs,
         response: Result<AssignReplicasToDirsResponse, ErrorCode>,
@@ -264,7 +264,7 @@ async fn run(assignments: Weak<Assignments>, signal: Arc<Notify>, controller: Ar
         };
         let response = controller.assign_dirs(requests::assign_dirs(node, broker_epoch, &sent)).await;
         let Some(strong) = assignments.upgrade() else { return };
-        let retry = strong.finish(sent, response);
+        let retry = strong.handle_response(sent, response);
         drop(strong);
         if retry {
             tokio::time::sleep(backoff.next_wait()).await;

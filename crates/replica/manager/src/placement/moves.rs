@@ -117,7 +117,7 @@ impl ReplicaMover {
             for replica in moving {
                 let rate = self.registry.config().dirs.move_rate.max(1).unsigned_abs();
                 let chunk = usize::try_from(rate).unwrap_or(CHUNK).clamp(1, CHUNK);
-                match self.advance(&replica, chunk) {
+                match self.advance_move(&replica, chunk) {
                     Step::Copied(bytes) => {
                         wait = Duration::ZERO;
                         let pause = bytes as u64 * 1_000 / rate;
@@ -137,11 +137,11 @@ impl ReplicaMover {
     }
 
     /// Copies up to `chunk` bytes. If the copy has caught up, it replaces the log.
-    fn advance(&self, replica: &Arc<Replica>, chunk: usize) -> Step {
+    fn advance_move(&self, replica: &Arc<Replica>, chunk: usize) -> Step {
         if replica.disk_state() != DiskState::Healthy {
             return Step::Waiting;
         }
-        let (future, cleaning) = replica.with(|state| (state.future.clone(), state.cleaning.is_some()));
+        let (future, is_compacting) = replica.with(|state| (state.future.clone(), state.cleaning.is_some()));
         let Some(future) = future else { return Step::Finished };
         let location = Arc::clone(&replica.location());
         if future.dir.is_offline() || location.dir.is_offline() {
@@ -159,7 +159,7 @@ impl ReplicaMover {
             // the new directory would undo that.
             return Step::Waiting;
         }
-        if cleaning {
+        if is_compacting {
             // The compaction has been told to abort, and no other begins during the move. A copy made now
             // could keep records that the compaction removes.
             return Step::Waiting;
@@ -168,7 +168,7 @@ impl ReplicaMover {
             // A full chunk means that there may be more to copy. After a shorter one, try to complete the
             // move.
             Ok(bytes) if bytes >= chunk => return Step::Copied(bytes),
-            Ok(_) if self.is_assigned(replica, &future) && replace(replica, &future) => {
+            Ok(_) if self.is_assigned(replica, &future) && switch_to_future_log(replica, &future) => {
                 return Step::Finished;
             }
             Ok(_) | Err(FutureLogError::Read(ReadError::OutOfRange { .. })) => {}
@@ -195,7 +195,7 @@ impl ReplicaMover {
 }
 
 /// Replaces a replica's log with its future log. False if the caller must try again.
-fn replace(replica: &Replica, future: &Arc<FutureLog>) -> bool {
+fn switch_to_future_log(replica: &Replica, future: &Arc<FutureLog>) -> bool {
     // Most of both logs is synced before the lock is taken. If the old disk fails, the copy still replaces
     // the log.
     let old = Arc::clone(&replica.location().reader);

@@ -70,7 +70,7 @@ impl LongPollList {
         let mut list = self.list.lock();
         // Finished polls stay in the list until it would grow.
         if list.len() == list.capacity() {
-            list.retain(|held| !held.is_done());
+            list.retain(|registered| !registered.is_done());
         }
         list.push(Arc::clone(waiter));
         self.count.store(list.len(), Ordering::Relaxed);
@@ -102,7 +102,7 @@ impl LongPoll {
     }
 
     /// Waits until the bytes arrive or the deadline has passed. True if they have arrived.
-    pub async fn until(&self, deadline: Instant) -> bool {
+    pub async fn wait_until(&self, deadline: Instant) -> bool {
         let woken = poll_fn(|cx| {
             if self.waiter.is_done() {
                 return Poll::Ready(());

@@ -45,7 +45,7 @@ impl AckState {
     }
 
     /// Completes one step. After the last one, the append is acknowledged.
-    pub(crate) fn step(&self) {
+    pub(crate) fn complete_step(&self) {
         if self.remaining.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.complete_with(ErrorCode::NONE);
         }
@@ -145,7 +145,7 @@ mod tests {
         let pending_acks = [PendingAck(Some(Arc::clone(&syncing))), PendingAck(Some(replicating))];
         let sync = async {
             tokio::time::sleep(Duration::from_millis(50)).await;
-            syncing.step();
+            syncing.complete_step();
         };
         let (results, ()) = tokio::join!(PendingAck::wait_all(&pending_acks, Duration::ZERO), sync);
         assert_eq!(results, [ErrorCode::NONE, ErrorCode::REQUEST_TIMED_OUT]);

@@ -104,7 +104,7 @@ impl AlterPartitionManager {
     }
 
     /// Removes and returns the proposals that are ready to be sent.
-    pub(crate) fn take(&self) -> Vec<(TopicPartitionId, IsrProposal)> {
+    pub(crate) fn take_proposals(&self) -> Vec<(TopicPartitionId, IsrProposal)> {
         let waiting = std::mem::take(&mut *self.proposals.lock());
         waiting.into_iter().filter_map(|id| Some((id, self.prepare_proposal(id)?))).collect()
     }
@@ -113,9 +113,9 @@ impl AlterPartitionManager {
     /// proposal.
     fn prepare_proposal(&self, id: TopicPartitionId) -> Option<IsrProposal> {
         let replica = self.replica_or_postpone(id)?;
-        let (proposal, awaited) = replica
+        let (proposal, awaited_sync) = replica
             .with(|state| Some((state.partition.pending_isr()?.clone(), state.partition.awaited_sync())))?;
-        if awaited.is_none_or(|end| end <= replica.location().reader.recovery_point()) {
+        if awaited_sync.is_none_or(|end| end <= replica.location().reader.recovery_point()) {
             return Some(proposal);
         }
         let pending_ack = replica.request_sync();
@@ -174,7 +174,11 @@ impl AlterPartitionManager {
 
     /// Processes a response. True if the next request must wait, because a proposal was refused or must be
     /// repeated.
-    fn finish(&self, proposals: Proposals, response: Result<AlterPartitionResponse, ErrorCode>) -> bool {
+    fn handle_response(
+        &self,
+        proposals: Proposals,
+        response: Result<AlterPartitionResponse, ErrorCode>,
+    ) -> bool {
         let response =
             response.unwrap_or_else(|error| AlterPartitionResponse::default().with_error_code(error.0));
         if response.error_code != 0 {
@@ -211,7 +215,7 @@ async fn run(
         let node = strong.registry.node;
         let broker_epoch = strong.registry.broker_epoch();
         let proposals: Proposals =
-            broker_epoch.map(|_| strong.take().into_iter().collect()).unwrap_or_default();
+            broker_epoch.map(|_| strong.take_proposals().into_iter().collect()).unwrap_or_default();
         drop(strong);
         // Wait if the broker is not registered yet, or if there is nothing to send.
         let broker_epoch = if proposals.is_empty() { None } else { broker_epoch };
@@ -222,7 +226,7 @@ async fn run(
         let response =
             controller.alter_partition(requests::alter_partition(node, broker_epoch, &proposals)).await;
         let Some(strong) = manager.upgrade() else { return };
-        let pause = strong.finish(proposals, response);
+        let pause = strong.handle_response(proposals, response);
         drop(strong);
         if pause {
             tokio::time::sleep(RETRY).await;

@@ -114,7 +114,7 @@ async fn during_appends(
         let replica = cluster.replica(2, *partition);
         let poll = LongPoll::new(1);
         assert!(poll.watch(&replica, &replica.view(), true));
-        let waiting = poll.until(Instant::now() + Duration::from_secs(3600));
+        let waiting = poll.wait_until(Instant::now() + Duration::from_secs(3600));
         assert!(pin!(waiting).poll(&mut Context::from_waker(&waker)).is_pending());
         poll
     };

@@ -504,7 +504,7 @@ impl ControllerClient for TestController {
 impl TestController {
     fn start(&self, manager: &Arc<ReplicaManager>) {
         manager.start_replication(ReplicationContext {
-            links: Arc::new(Connections::new(PeerOptions::default(), 0)),
+            connector: Arc::new(Connections::new(PeerOptions::default(), 0)),
             controller: Arc::new(self.clone()),
             runtime: tokio::runtime::Handle::current(),
         });

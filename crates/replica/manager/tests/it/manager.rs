@@ -120,7 +120,7 @@ async fn long_poll_ends_after_enough_bytes_or_its_deadline() {
     let empty = replica.view();
     assert!(poll.watch(&replica, &empty, false));
     let deadline = Instant::now() + Duration::from_secs(5);
-    let waiting = tokio::spawn(async move { (poll.until(deadline).await, Instant::now() < deadline) });
+    let waiting = tokio::spawn(async move { (poll.wait_until(deadline).await, Instant::now() < deadline) });
     tokio::task::yield_now().await;
     manager.append(&replica, &batch(1), &ONE).expect("appended");
     tokio::task::yield_now().await;
@@ -132,7 +132,7 @@ async fn long_poll_ends_after_enough_bytes_or_its_deadline() {
     assert!(!poll.watch(&replica, &empty, false), "there were appends since");
     let poll = LongPoll::new(1);
     assert!(poll.watch(&replica, &replica.view(), false));
-    assert!(!poll.until(Instant::now() + Duration::from_millis(500)).await, "nothing was appended");
+    assert!(!poll.wait_until(Instant::now() + Duration::from_millis(500)).await, "nothing was appended");
 
     node.delete(&manager, "a");
     assert_eq!(
@@ -388,7 +388,10 @@ async fn acks_all_waits_for_in_sync_followers() {
     assert_eq!(appended.pending_ack.ready(), None);
     manager.follower_fetched(&replica, 0, fetched(2));
     assert_eq!(appended.pending_ack.done().await, ErrorCode::NONE);
-    assert!(poll.until(Instant::now() + Duration::from_secs(5)).await, "the high watermark wakes the poll");
+    assert!(
+        poll.wait_until(Instant::now() + Duration::from_secs(5)).await,
+        "the high watermark wakes the poll"
+    );
     // The follower lags, so the leader proposes an ISR without it.
     let waiting = manager.append(&replica, &batch(1), &ALL).expect("appended");
     node.clock_to(100_000);

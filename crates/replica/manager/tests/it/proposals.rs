@@ -48,7 +48,7 @@ async fn proposes_for_new_replicas_that_recover() {
     let manager = node.start();
     let mut received = proposed.subscribe();
     manager.start_replication(ReplicationContext {
-        links: Arc::new(Connections::new(PeerOptions::default(), 0)),
+        connector: Arc::new(Connections::new(PeerOptions::default(), 0)),
         controller: Arc::new(Recorder(proposed)),
         runtime: tokio::runtime::Handle::current(),
     });

@@ -51,7 +51,7 @@ fn state_at_wakeup(
     assert!(poll.watch(replica, &replica.view(), false), "no news yet");
     let witness = Arc::new(RecordingWaker { manager: Arc::clone(manager), found: Mutex::default() });
     let waker = Waker::from(Arc::clone(&witness));
-    let mut waiting = pin!(poll.until(Instant::now() + Duration::from_secs(3600)));
+    let mut waiting = pin!(poll.wait_until(Instant::now() + Duration::from_secs(3600)));
     assert!(waiting.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     change();
     *witness.found.lock()
@@ -162,7 +162,7 @@ async fn drops_a_session_when_it_forgets_the_replica_or_ends() {
     let node = Node::new();
     let manager = node.start();
     let replica = node.create(&manager, "a", 1);
-    let ends: [fn(&SessionChanges); 2] = [|changes| changes.forget(0), SessionChanges::close];
+    let ends: [fn(&SessionChanges); 2] = [|changes| changes.unsubscribe(0), SessionChanges::close];
     for end in ends {
         let changes = session_of(&replica);
         let (_, mark) = changes.take();

@@ -112,7 +112,10 @@ impl Searches {
                     unfinished.push(search);
                 }
             }
-            if unfinished.is_empty() || !poll.until(self.deadline).await || Instant::now() >= self.deadline {
+            if unfinished.is_empty()
+                || !poll.wait_until(self.deadline).await
+                || Instant::now() >= self.deadline
+            {
                 return self.response;
             }
         }

@@ -50,7 +50,7 @@ pub(super) fn take(
     // Read the heartbeats once more, because the old owner may have come back while the plan was read.
     runtime.block_on(takeover.refuse_live_owner(bucket, Duration::ZERO))?;
     let identity = ClusterIdentity { cluster_id: plan.cluster_id().to_owned(), incarnation };
-    runtime.block_on(takeover.fence(bucket, identity, takeover.claims().source(args.from)))?;
+    runtime.block_on(takeover.fence(bucket, identity, takeover.claims().source_generation(args.from)))?;
     // A broker finishes an upload only if it has recently written a heartbeat. If the heartbeats are still
     // unchanged, no segment can therefore have been added since the plan was read.
     if runtime.block_on(takeover.live_broker(bucket))?.is_none() {

@@ -70,15 +70,15 @@ impl Acknowledgement {
         let mut parsed = Vec::new();
         let mut previous = -1;
         for WireBatch { first, last, types } in batches {
-            let has_one_each = last.checked_sub(first) == Some(types.len() as i64 - 1);
-            if first > last || first < previous || !(types.len() == 1 || has_one_each) {
+            let has_type_per_offset = last.checked_sub(first) == Some(types.len() as i64 - 1);
+            if first > last || first < previous || !(types.len() == 1 || has_type_per_offset) {
                 return Err(ErrorCode::INVALID_REQUEST);
             }
             let mut start = first;
-            for same in types.chunk_by(|a, b| a == b) {
-                let outcome = usize::try_from(same[0]).ok().and_then(|id| outcomes.get(id));
-                let end = if has_one_each {
-                    start.saturating_add(same.len() as i64)
+            for same_types in types.chunk_by(|a, b| a == b) {
+                let outcome = usize::try_from(same_types[0]).ok().and_then(|id| outcomes.get(id));
+                let end = if has_type_per_offset {
+                    start.saturating_add(same_types.len() as i64)
                 } else {
                     last.saturating_add(1)
                 };
@@ -107,7 +107,7 @@ impl SharePartition {
     ) -> Result<bool, ApiError> {
         let mut previous_end = 0;
         for acknowledgement in acknowledgements.iter().filter(|one| one.offsets.end > self.records.start()) {
-            self.check(member, acknowledgement)?;
+            self.check_acknowledgement(member, acknowledgement)?;
             // Reject a range that overlaps the previous one, because it would acknowledge a record twice.
             if acknowledgement.offsets.start
                 < std::mem::replace(&mut previous_end, acknowledgement.offsets.end)
@@ -120,7 +120,7 @@ impl SharePartition {
         let until = ctx.now.plus(settings.lock_ms.into());
         let mut is_changed = false;
         for Acknowledgement { offsets, outcome } in acknowledgements {
-            let changed = self.change(offsets.clone(), |entry| match outcome {
+            let changed = self.change_entries(offsets.clone(), |entry| match outcome {
                 AcknowledgeType::Gap => Some(entry.changed(State::Finished(RecordState::Archived))),
                 AcknowledgeType::Accept => Some(entry.changed(State::Finished(RecordState::Acknowledged))),
                 AcknowledgeType::Release => Some(retry(entry, &settings, ctx.now, random)),
@@ -128,7 +128,7 @@ impl SharePartition {
                     Some(archive_or_dead_letter(entry, &settings, DeadLetterCause::Rejected))
                 }
                 AcknowledgeType::Renew => {
-                    entry.lock().map(|lock| entry.with(State::Held(Lock { until, ..lock.clone() })))
+                    entry.lock().map(|lock| entry.with_state(State::Held(Lock { until, ..lock.clone() })))
                 }
             });
             is_changed |= changed > 0 && *outcome != AcknowledgeType::Renew;
@@ -138,7 +138,7 @@ impl SharePartition {
 
     /// Checks that `member` holds all acknowledged records from the start offset on, and that the group
     /// allows a renewal if this is one.
-    fn check(&self, member: &str, acknowledgement: &Acknowledgement) -> Result<(), ApiError> {
+    fn check_acknowledgement(&self, member: &str, acknowledgement: &Acknowledgement) -> Result<(), ApiError> {
         let refuse = |text| Err(ApiError::new(ErrorCode::INVALID_RECORD_STATE, text));
         let Acknowledgement { offsets, outcome } = acknowledgement;
         if self.records.start() == self.records.end() {

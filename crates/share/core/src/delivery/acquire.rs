@@ -107,8 +107,11 @@ impl Acquisition {
     /// Returns the offsets that were acquired from `from` on, in order.
     #[must_use]
     pub fn acquired_from(&self, from: Offset) -> Vec<Range<Offset>> {
-        let first = self.acquired.partition_point(|one| one.offsets.end <= from);
-        self.acquired[first..].iter().map(|one| one.offsets.start.max(from)..one.offsets.end).collect()
+        let first = self.acquired.partition_point(|acquired| acquired.offsets.end <= from);
+        self.acquired[first..]
+            .iter()
+            .map(|acquired| acquired.offsets.start.max(from)..acquired.offsets.end)
+            .collect()
     }
 
     /// Returns the acquired records, in order.
@@ -185,14 +188,14 @@ impl SharePartition {
     #[must_use]
     pub fn next_offset(&self) -> Option<Offset> {
         // A new fetch has examined no offsets yet, and its response has no other records.
-        self.next_from(0, false)
+        self.next_offset_to_read(0, false)
     }
 
     /// Returns the next batch for a fetch. `None` ends the fetch.
     #[must_use]
     pub fn next_batch_request(&self, fetch: &Acquisition) -> Option<BatchRequest> {
         let from = if fetch.remaining > 0 {
-            self.next_from(fetch.cursor, fetch.follows_records)?
+            self.next_offset_to_read(fetch.cursor, fetch.follows_records)?
         } else {
             return None;
         };
@@ -226,7 +229,7 @@ impl SharePartition {
         if let Some(keys) = batch.keys.as_ref().filter(|keys| keys.offsets.start < self.records.end()) {
             self.learn_keys(request.from, keys);
         }
-        self.admit(fetch, &batch.offsets);
+        self.admit_batch(fetch, &batch.offsets);
         if let Some(keys) = &batch.keys {
             self.learn_keys(request.from, keys);
         }
@@ -236,13 +239,14 @@ impl SharePartition {
         let deliverable = active.filter(|(_, entry)| entry.is_deliverable());
         let ranges: Vec<_> = deliverable.map(|(offsets, entry)| (offsets, entry.delivery_count)).collect();
         let mut has_acquired = false;
-        for (offsets, count) in ranges {
-            let max_records =
-                self.acquirable(offsets.start, count, fetch.follows_records).min(length(&offsets));
+        for (offsets, delivery_count) in ranges {
+            let max_records = self
+                .max_acquirable(offsets.start, delivery_count, fetch.follows_records)
+                .min(length(&offsets));
             if max_records == 0 {
                 continue;
             }
-            if !self.narrow(fetch, offsets.start, count, length(&batch.offsets)) {
+            if !self.narrow_fetch(fetch, offsets.start, delivery_count, length(&batch.offsets)) {
                 fetch.remaining = 0;
                 break;
             }
@@ -252,7 +256,7 @@ impl SharePartition {
             if taken <= 0 {
                 break;
             }
-            self.lock(fetch, offsets.start..offsets.start + taken, count.saturating_add(1));
+            self.lock_records(fetch, offsets.start..offsets.start + taken, delivery_count.saturating_add(1));
             has_acquired = true;
         }
         has_acquired
@@ -261,7 +265,7 @@ impl SharePartition {
     /// Returns the next offset from `cursor` on that a fetch should read: the first deliverable record, or
     /// else the first open record whose key is still unknown, or else the end of the in-flight window if the
     /// window may grow.
-    fn next_from(&self, cursor: Offset, follows_records: bool) -> Option<Offset> {
+    fn next_offset_to_read(&self, cursor: Offset, follows_records: bool) -> Option<Offset> {
         if self.stored_start == UNKNOWN_START {
             return None;
         }
@@ -270,7 +274,7 @@ impl SharePartition {
         let known_end = known_end.unwrap_or(end).max(cursor);
         let deliverable = self.records.active_within(cursor..known_end).find(|(offsets, entry)| {
             entry.is_deliverable()
-                && self.acquirable(offsets.start, entry.delivery_count, follows_records) > 0
+                && self.max_acquirable(offsets.start, entry.delivery_count, follows_records) > 0
         });
         // The first deliverable record is a redelivery that must wait for a free lock, so the fetch ends.
         if deliverable.as_ref().is_some_and(|(_, entry)| self.lacks_lock(entry.delivery_count)) {
@@ -281,9 +285,14 @@ impl SharePartition {
         next_offset.or_else(|| (cursor <= end && self.remaining_capacity() > 0).then_some(end))
     }
 
-    /// Returns how many deliverable records with the delivery count `count` a fetch may acquire at `offset`.
-    fn acquirable(&self, offset: Offset, count: i16, follows_records: bool) -> i64 {
-        if follows_records && self.must_be_alone(offset, count) { 0 } else { self.storable(offset, count) }
+    /// Returns how many deliverable records with the delivery count `delivery_count` a fetch may acquire at
+    /// `offset`.
+    fn max_acquirable(&self, offset: Offset, delivery_count: i16, follows_records: bool) -> i64 {
+        if follows_records && self.must_be_alone(offset, delivery_count) {
+            0
+        } else {
+            self.max_storable(offset, delivery_count)
+        }
     }
 
     /// Returns the delivery count from which fetches of the record at `offset` are narrowed to fewer records.
@@ -302,17 +311,17 @@ impl SharePartition {
     }
 
     /// True if the next delivery is a narrowed last attempt, which must be the only record in its response.
-    fn must_be_alone(&self, offset: Offset, count: i16) -> bool {
-        count >= self.narrowing_threshold(offset).max(self.settings.delivery_limit - 1)
+    fn must_be_alone(&self, offset: Offset, delivery_count: i16) -> bool {
+        delivery_count >= self.narrowing_threshold(offset).max(self.settings.delivery_limit - 1)
     }
 
     pub(super) fn first_open(&self, from: Offset) -> Option<Offset> {
-        self.records.first(from, Entry::is_open)
+        self.records.first_matching(from, Entry::is_open)
     }
 
     /// Adds the new records of a batch to the in-flight window. As in Kafka, capacity for one record is
     /// enough to admit the whole batch.
-    fn admit(&mut self, fetch: &mut Acquisition, batch: &Range<Offset>) {
+    fn admit_batch(&mut self, fetch: &mut Acquisition, batch: &Range<Offset>) {
         let stats = self.records.stats();
         let capacity = self.remaining_capacity();
         if capacity <= 0 || !batch.contains(&stats.end) {
@@ -335,14 +344,14 @@ impl SharePartition {
             return;
         }
         let Some(keys) = &mut self.keys else { return };
-        let new = known_end..batch.offsets.end.min(self.records.end());
-        keys.known_end = known_end.max(new.end);
+        let new_offsets = known_end..batch.offsets.end.min(self.records.end());
+        keys.known_end = known_end.max(new_offsets.end);
         let mut blocked = Vec::new();
         let mut open = 0..0;
-        for &(offset, hash) in batch.hashes.iter().filter(|(offset, _)| new.contains(offset)) {
+        for &(offset, hash) in batch.hashes.iter().filter(|(offset, _)| new_offsets.contains(offset)) {
             // New records form a single range, so one lookup serves them all.
             if !open.contains(&offset) {
-                let open_range = self.records.at(offset).filter(|(_, entry)| entry.is_open());
+                let open_range = self.records.entry_at(offset).filter(|(_, entry)| entry.is_open());
                 open = open_range.map_or(0..0, |(offsets, _)| offsets.clone());
             }
             // `add` returns true if an earlier open record has the same key.
@@ -351,41 +360,50 @@ impl SharePartition {
             }
         }
         for run in blocked.chunk_by(|one, next| one + 1 == *next) {
-            self.records.update(run[0]..run[0] + run.len() as i64, |entry| Some(entry.blocked(true)));
+            self.records.update(run[0]..run[0] + run.len() as i64, |entry| Some(entry.with_blocked(true)));
         }
     }
 
     /// Reduces the size of a fetch whose records are near the delivery limit, as Kafka does, so that a poison
     /// record does not use up the delivery attempts of its neighbors. Returns false if the records at
     /// `offset` must be left for another fetch.
-    fn narrow(&mut self, fetch: &mut Acquisition, offset: Offset, count: i16, batch_length: i64) -> bool {
+    fn narrow_fetch(
+        &mut self,
+        fetch: &mut Acquisition,
+        offset: Offset,
+        delivery_count: i16,
+        batch_length: i64,
+    ) -> bool {
         let threshold = self.narrowing_threshold(offset);
-        let suspects = (count >= threshold).then_some(count);
+        let suspect_delivery_count = (delivery_count >= threshold).then_some(delivery_count);
         // The first records decide what a fetch contains: either no suspects, or only suspects with the same
         // delivery count.
-        if !fetch.acquired.is_empty() || suspects.is_none() {
-            return fetch.suspect_delivery_count == suspects;
+        if !fetch.acquired.is_empty() || suspect_delivery_count.is_none() {
+            return fetch.suspect_delivery_count == suspect_delivery_count;
         }
-        let is_last = self.must_be_alone(offset, count);
+        let is_last = self.must_be_alone(offset, delivery_count);
         fetch.is_last_attempt = is_last;
         // Remember the whole range of suspects, so that later fetches compute their share from the same size.
         if !self.suspected.contains(&offset) {
-            self.suspected = self.records.at(offset).map_or(0..0, |(offsets, _)| offsets.clone());
+            self.suspected = self.records.entry_at(offset).map_or(0..0, |(offsets, _)| offsets.clone());
         }
-        let neighbours = length(&self.suspected).max(batch_length);
+        let neighbors = length(&self.suspected).max(batch_length);
         // Halve the number of records with each delivery from the threshold on.
-        let max_records = if is_last { 1 } else { (neighbours >> (count - threshold + 1).min(62)).max(1) };
-        fetch.suspect_delivery_count = suspects;
+        let max_records =
+            if is_last { 1 } else { (neighbors >> (delivery_count - threshold + 1).min(62)).max(1) };
+        fetch.suspect_delivery_count = suspect_delivery_count;
         fetch.remaining = fetch.remaining.min(max_records);
         true
     }
 
-    /// Locks records for the member, with the new delivery count `count`. Locks are not persisted, so the
-    /// entry needs no state write.
-    fn lock(&mut self, fetch: &mut Acquisition, offsets: Range<Offset>, count: i16) {
+    /// Locks records for the member, with the new delivery count `delivery_count`. Locks are not persisted,
+    /// so the entry needs no state write.
+    fn lock_records(&mut self, fetch: &mut Acquisition, offsets: Range<Offset>, delivery_count: i16) {
         let until = fetch.now.plus(self.settings.lock_ms.into());
         let lock = Lock { member: fetch.member.clone(), since: fetch.now, until };
-        self.change(offsets.clone(), |_| Some(Entry::stored(State::Held(lock.clone()), count)));
-        fetch.add(offsets, count);
+        self.change_entries(offsets.clone(), |_| {
+            Some(Entry::stored(State::Held(lock.clone()), delivery_count))
+        });
+        fetch.add(offsets, delivery_count);
     }
 }

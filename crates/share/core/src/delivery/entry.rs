@@ -75,7 +75,7 @@ impl Entry {
     }
 
     /// Returns the entry with a new state that does not need to be persisted, such as a renewed lock.
-    pub(super) fn with(&self, state: State) -> Self {
+    pub(super) fn with_state(&self, state: State) -> Self {
         Self {
             state,
             delivery_count: self.delivery_count,
@@ -84,7 +84,7 @@ impl Entry {
         }
     }
 
-    pub(super) fn blocked(&self, is_blocked: bool) -> Self {
+    pub(super) fn with_blocked(&self, is_blocked: bool) -> Self {
         Self { is_blocked, ..self.clone() }
     }
 

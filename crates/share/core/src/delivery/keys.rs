@@ -48,14 +48,14 @@ impl Keys {
             return false;
         }
         let new = KeyRuns { first: offset, later: BTreeSet::new(), records: 0 };
-        let starts = self.by_key.entry(hash).or_insert(new);
-        starts.records += 1;
-        let must_wait = starts.first != offset;
+        let key_runs = self.by_key.entry(hash).or_insert(new);
+        key_runs.records += 1;
+        let must_wait = key_runs.first != offset;
         match last {
             Some(last) if last.end == offset && last.hash == hash => last.end += 1,
             _ => {
                 self.by_start.insert(offset, Run { end: offset + 1, hash });
-                starts.later.extend(must_wait.then_some(offset));
+                key_runs.later.extend(must_wait.then_some(offset));
             }
         }
         must_wait
@@ -65,21 +65,21 @@ impl Keys {
     pub(super) fn remove(&mut self, offsets: Range<Offset>) -> Vec<Offset> {
         self.split_at(offsets.start);
         self.split_at(offsets.end);
-        let mut freed = Vec::new();
+        let mut unblocked = Vec::new();
         for (start, run) in self.by_start.extract_if(offsets, |_, _| true) {
             let Entry::Occupied(mut key) = self.by_key.entry(run.hash) else { continue };
-            let starts = key.get_mut();
-            starts.records -= run.end - start;
-            if starts.first != start {
-                starts.later.remove(&start);
-            } else if let Some(next) = starts.later.pop_first() {
-                starts.first = next;
-                freed.push(next);
+            let key_runs = key.get_mut();
+            key_runs.records -= run.end - start;
+            if key_runs.first != start {
+                key_runs.later.remove(&start);
+            } else if let Some(next) = key_runs.later.pop_first() {
+                key_runs.first = next;
+                unblocked.push(next);
             } else {
                 key.remove();
             }
         }
-        freed
+        unblocked
     }
 
     /// For each key that has blocked records, returns the offset of the blocking record and the number of
@@ -95,8 +95,8 @@ impl Keys {
         let rest = *run;
         run.end = offset;
         self.by_start.insert(offset, rest);
-        if let Some(starts) = self.by_key.get_mut(&rest.hash) {
-            starts.later.insert(offset);
+        if let Some(key_runs) = self.by_key.get_mut(&rest.hash) {
+            key_runs.later.insert(offset);
         }
     }
 }

@@ -45,13 +45,13 @@ impl SharePartition {
                     lock.since.plus(settings.max_lock_ms.into()).min(now.plus(settings.lock_ms.into()));
                 (until > now).then(|| {
                     extended.insert(lock.member.clone());
-                    entry.with(State::Held(Lock { until, ..lock.clone() }))
+                    entry.with_state(State::Held(Lock { until, ..lock.clone() }))
                 })
             }
             _ => None,
         });
         let records = self.take_back(now, random, |lock| lock.until <= now);
-        let ends = self.records.active().filter_map(|(_, entry)| end_of(entry));
+        let ends = self.records.active().filter_map(|(_, entry)| deadline_of(entry));
         self.deadline = ends.chain(self.records.first_wait()).min();
         LockExpiry { records, extended }
     }
@@ -69,20 +69,24 @@ impl SharePartition {
             self.records.active().filter(|(_, entry)| entry.lock().is_some_and(&should_release));
         self.unacknowledged_end =
             unacknowledged.map(|(offsets, _)| offsets.end).fold(self.unacknowledged_end, Offset::max);
-        self.change(ALL, |entry| {
+        self.change_entries(ALL, |entry| {
             entry.lock().is_some_and(&should_release).then(|| retry(entry, &settings, now, random))
         })
     }
 
     /// Replaces active entries, and updates the flag for a pending write and the next deadline. Returns the
     /// number of changed records.
-    pub(super) fn change(&mut self, offsets: Range<Offset>, change: impl Fn(&Entry) -> Option<Entry>) -> i64 {
+    pub(super) fn change_entries(
+        &mut self,
+        offsets: Range<Offset>,
+        change: impl Fn(&Entry) -> Option<Entry>,
+    ) -> i64 {
         let has_changes = &mut self.has_changes;
         let deadline = &mut self.deadline;
         let changed = self.records.update_active(offsets, |entry| {
             let new = change(entry)?;
             *has_changes |= new.write_status == WriteStatus::Changed;
-            *deadline = deadline.iter().copied().chain(end_of(&new)).min();
+            *deadline = deadline.iter().copied().chain(deadline_of(&new)).min();
             Some(new)
         });
         changed.iter().map(length).sum()
@@ -90,7 +94,7 @@ impl SharePartition {
 }
 
 /// Returns the time at which an entry's lock or backoff ends.
-fn end_of(entry: &Entry) -> Option<Millis> {
+fn deadline_of(entry: &Entry) -> Option<Millis> {
     match entry.state {
         State::Waiting(until) | State::Held(Lock { until, .. }) => Some(until),
         _ => None,

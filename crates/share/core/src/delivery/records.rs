@@ -123,17 +123,17 @@ impl Records {
         &self,
         offsets: Range<Offset>,
     ) -> impl Iterator<Item = (Range<Offset>, &Entry)> {
-        within(&self.active, offsets)
+        entries_within(&self.active, offsets)
     }
 
     /// Returns the first offset from `from` on whose entry passes a test.
-    pub(super) fn first(&self, from: Offset, test: fn(&Entry) -> bool) -> Option<Offset> {
-        let first = |map| within(map, from..self.end).find(|(_, entry)| test(entry));
+    pub(super) fn first_matching(&self, from: Offset, test: fn(&Entry) -> bool) -> Option<Offset> {
+        let first = |map| entries_within(map, from..self.end).find(|(_, entry)| test(entry));
         [&self.active, &self.inactive].into_iter().filter_map(first).map(|(offsets, _)| offsets.start).min()
     }
 
     /// Returns the entry of an offset, with its whole range.
-    pub(super) fn at(&self, offset: Offset) -> Option<(&Range<Offset>, &Entry)> {
+    pub(super) fn entry_at(&self, offset: Offset) -> Option<(&Range<Offset>, &Entry)> {
         self.active.get_key_value(&offset).or_else(|| self.inactive.get_key_value(&offset))
     }
 
@@ -179,7 +179,9 @@ impl Records {
         mut change: impl FnMut(&Entry) -> Option<Entry>,
     ) -> Vec<Range<Offset>> {
         let mut changes = Vec::new();
-        for (range, old) in within(&self.active, active).chain(within(&self.inactive, inactive)) {
+        for (range, old) in
+            entries_within(&self.active, active).chain(entries_within(&self.inactive, inactive))
+        {
             let Some(new) = change(old) else { continue };
             self.counts.add(old, -length(&range));
             self.counts.add(&new, length(&range));
@@ -189,20 +191,20 @@ impl Records {
         for (range, was_inactive, new) in changes {
             let is_inactive = new.is_inactive();
             if is_inactive != was_inactive {
-                self.map(was_inactive).remove(range.clone());
+                self.entries_mut(was_inactive).remove(range.clone());
             }
             if is_inactive && let State::Waiting(until) = new.state {
                 self.waits.insert((until, range.start, range.end));
             }
             if new.write_status != WriteStatus::Stored {
-                self.unstored = hull(self.unstored(), range.clone());
+                self.unstored = covering_range(self.unstored(), range.clone());
             }
-            self.map(is_inactive).insert(range, new);
+            self.entries_mut(is_inactive).insert(range, new);
         }
         ranges
     }
 
-    fn map(&mut self, is_inactive: bool) -> &mut Entries {
+    fn entries_mut(&mut self, is_inactive: bool) -> &mut Entries {
         if is_inactive { &mut self.inactive } else { &mut self.active }
     }
 
@@ -220,7 +222,7 @@ impl Records {
         let left = self
             .active_within(self.unstored())
             .filter(|(_, entry)| entry.write_status != WriteStatus::Stored);
-        self.unstored = left.map(|(offsets, _)| offsets).fold(0..0, hull);
+        self.unstored = left.map(|(offsets, _)| offsets).fold(0..0, covering_range);
     }
 
     /// Returns the earliest backoff deadline of an inactive record.
@@ -231,7 +233,8 @@ impl Records {
     /// Makes the records whose backoff has ended available.
     pub(super) fn end_waits(&mut self, now: Millis) {
         let wake = |entry: &Entry| {
-            matches!(entry.state, State::Waiting(until) if until <= now).then(|| entry.with(State::Available))
+            matches!(entry.state, State::Waiting(until) if until <= now)
+                .then(|| entry.with_state(State::Available))
         };
         // A backoff that is not persisted yet is still in the active map, and has no entry in `waits`.
         self.update_active(ALL, wake);
@@ -267,14 +270,14 @@ impl Records {
 }
 
 /// Returns the entries within `offsets`, with their ranges clipped to it.
-fn within(map: &Entries, offsets: Range<Offset>) -> impl Iterator<Item = (Range<Offset>, &Entry)> {
+fn entries_within(map: &Entries, offsets: Range<Offset>) -> impl Iterator<Item = (Range<Offset>, &Entry)> {
     let Range { start, end } = offsets;
     let found = (start < end).then(|| map.overlapping(start..end)).into_iter().flatten();
     found.map(move |(range, entry)| (range.start.max(start)..range.end.min(end), entry))
 }
 
 /// Returns the smallest range that contains both ranges. Only the first may be empty.
-fn hull(one: Range<Offset>, other: Range<Offset>) -> Range<Offset> {
+fn covering_range(one: Range<Offset>, other: Range<Offset>) -> Range<Offset> {
     if one.is_empty() { other } else { one.start.min(other.start)..one.end.max(other.end) }
 }
 

@@ -102,16 +102,16 @@ impl SharePartition {
     /// Returns diagnostics for operators. The cost grows with the number of active records and of keys.
     #[must_use]
     pub fn diagnostics(&self) -> DeliveryDiagnostics {
-        let count = |test: fn(&Entry) -> bool| -> i64 {
+        let count_active = |test: fn(&Entry) -> bool| -> i64 {
             self.records.active().filter(|(_, entry)| test(entry)).map(|(offsets, _)| length(offsets)).sum()
         };
         let busiest =
             self.keys.as_ref().and_then(|keys| keys.blocking_records().max_by_key(|(_, waiting)| *waiting));
-        let has_failed = |offset| self.records.at(offset).is_some_and(|(_, entry)| entry.has_failed());
+        let has_failed = |offset| self.records.entry_at(offset).is_some_and(|(_, entry)| entry.has_failed());
         let (capacity, limit) = self.tightest_limit();
         // A full window is not reported if a finished record is about to be persisted, or if a fetch could
         // still acquire a record.
-        let advances = count(|entry| matches!(entry.state, State::Finished(_))) > 0
+        let can_progress = count_active(|entry| matches!(entry.state, State::Finished(_))) > 0
             || self
                 .records
                 .active()
@@ -119,13 +119,13 @@ impl SharePartition {
         DeliveryDiagnostics {
             held: self.records.held(),
             retries: self.stats().waiting
-                + count(|entry| entry.has_failed() && !matches!(entry.state, State::Archiving(_))),
+                + count_active(|entry| entry.has_failed() && !matches!(entry.state, State::Archiving(_))),
             key: busiest.map(|(offset, waiting)| BlockingKey {
                 offset,
                 waiting,
                 has_failed: has_failed(offset),
             }),
-            limit: (capacity <= 0 && !advances).then_some(limit),
+            limit: (capacity <= 0 && !can_progress).then_some(limit),
         }
     }
 
@@ -143,7 +143,7 @@ impl SharePartition {
 
     /// Returns how many deliverable records with the delivery count `count` may be acquired at `offset`
     /// without making the state too large to persist.
-    pub(super) fn storable(&self, offset: Offset, count: i16) -> i64 {
+    pub(super) fn max_storable(&self, offset: Offset, count: i16) -> i64 {
         if count > 0 {
             return MAX_ACTIVE_RECORDS;
         }

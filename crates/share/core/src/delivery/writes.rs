@@ -64,7 +64,7 @@ impl SharePartition {
         }
         let DeliveryStats { end, open, .. } = self.stats();
         let is_unfinished = |entry: &Entry| !matches!(entry.state, State::Finished(_));
-        let start = self.records.first(self.records.start(), is_unfinished).unwrap_or(end);
+        let start = self.records.first_matching(self.records.start(), is_unfinished).unwrap_or(end);
         let mut batches = Vec::new();
         // Count the finished records beyond the new start offset. This line counts the persisted ones, and
         // the loop adds the others, which still count as open.
@@ -72,7 +72,7 @@ impl SharePartition {
         for (offsets, entry) in self.records.active_within(self.records.unstored()) {
             finished += if is_unfinished(entry) { 0 } else { length(&offsets) };
             if entry.write_status == WriteStatus::Changed && offsets.start >= start {
-                push(&mut batches, self.batch_of(offsets, entry));
+                push_or_merge(&mut batches, self.batch_of(offsets, entry));
             }
         }
         self.records.set_write_status(WriteStatus::Changed, WriteStatus::Writing);
@@ -138,7 +138,7 @@ impl SharePartition {
         };
         letters
             .iter()
-            .map(|letter| self.change(letter.offsets.start..letter.offsets.end.min(end), archive))
+            .map(|letter| self.change_entries(letter.offsets.start..letter.offsets.end.min(end), archive))
             .sum()
     }
 
@@ -168,7 +168,7 @@ impl SharePartition {
 }
 
 /// Appends a batch, or merges it into the last one if they touch and have the same state and delivery count.
-fn push(batches: &mut Vec<StateBatch>, batch: StateBatch) {
+fn push_or_merge(batches: &mut Vec<StateBatch>, batch: StateBatch) {
     match batches.last_mut() {
         Some(last)
             if last.offsets.end >= batch.offsets.start

@@ -32,20 +32,21 @@ pub(super) struct LetterContext<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
     /// Maximum size with several dead letters. Further ones wait for the next batch.
-    pub(super) several: usize,
+    pub(super) several_letters_bytes: usize,
     /// Maximum size with one dead letter. Parts of a larger one are omitted.
-    pub(super) single: usize,
+    pub(super) single_letter_bytes: usize,
 }
 
 impl Limits {
     /// Returns the limits for the next attempt, after the leader has refused `batch` as too large. `None` if
     /// the batch cannot become smaller.
-    pub(super) fn below(self, batch: &EncodedLetters) -> Option<Self> {
+    pub(super) fn lowered_after(self, batch: &EncodedLetters) -> Option<Self> {
         let size = batch.bytes.len();
         if batch.letters > 1 {
-            return Some(Self { several: size / 2, ..self });
+            return Some(Self { several_letters_bytes: size / 2, ..self });
         }
-        (size <= self.single).then_some(Self { several: 0, single: size - 1 })
+        (size <= self.single_letter_bytes)
+            .then_some(Self { several_letters_bytes: 0, single_letter_bytes: size - 1 })
     }
 }
 
@@ -163,9 +164,11 @@ impl<'a> LetterBatchBuilder<'a> {
         };
         let content = if self.builder.is_empty() {
             let shorter = Content { value: None, omitted: Some(VALUE), ..complete };
-            let fitting = [complete, shorter].into_iter().find(|content| size(content) <= self.limits.single);
+            let fitting = [complete, shorter]
+                .into_iter()
+                .find(|content| size(content) <= self.limits.single_letter_bytes);
             fitting.unwrap_or(Content { omitted: Some(RECORD), ..Content::default() })
-        } else if size(&complete) <= self.limits.several {
+        } else if size(&complete) <= self.limits.several_letters_bytes {
             complete
         } else {
             self.is_full = true;

@@ -43,7 +43,7 @@ fn keeps_all_fields_when_it_copies_records() {
     let codecs = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
     let batches = codecs.map(|codec| stored(100, |it| it.compression(codec, None)));
     for batch in batches.iter().chain([&stored(100, |it| it.log_append_time(5))]) {
-        let unpacked = UnpackedBatch::of(batch, 101, usize::MAX).unwrap();
+        let unpacked = UnpackedBatch::unpack(batch, 101, usize::MAX).unwrap();
         for sources in [from_ref(batch), unpacked.pages_with(&wanted).unwrap()] {
             let found = excerpt(&batch.header, sources, &wanted).unwrap();
             assert_eq!(found.header.records_count, 43);
@@ -74,13 +74,13 @@ fn has_no_excerpt_when_offsets_leave_their_batch() {
     let mut batch = stored(0, |it| it);
     batch.header.last_offset_delta = 9;
     assert_eq!(cut(&batch, 8..10), None);
-    assert!(UnpackedBatch::of(&batch, 0, usize::MAX).is_none());
+    assert!(UnpackedBatch::unpack(&batch, 0, usize::MAX).is_none());
 }
 
 #[test]
 fn unpacks_a_part_when_memory_is_short() {
     let batch = stored(0, |it| it);
-    let unpacked = UnpackedBatch::of(&batch, 500, 10_000).unwrap();
+    let unpacked = UnpackedBatch::unpack(&batch, 500, 10_000).unwrap();
     assert!(unpacked.bytes < 10_500);
     let end = unpacked.offsets.end;
     let has = |wanted| unpacked.pages_with(&[wanted]).is_some();
@@ -109,7 +109,7 @@ fn joins_excerpts_only_when_their_headers_agree() {
 fn drops_batches_when_the_cache_is_full_or_unused() {
     let partition = TopicPartitionId { topic: TopicId(Default::default()), partition: 0 };
     let id = |crc| BatchId { partition, base_offset: 0, crc, leader_epoch: 0 };
-    let unpacked = Arc::new(UnpackedBatch::of(&stored(0, |it| it), 0, 10_000).unwrap());
+    let unpacked = Arc::new(UnpackedBatch::unpack(&stored(0, |it| it), 0, 10_000).unwrap());
     let mut cache = Cache::default();
     for (time, crc) in (0..).zip([1, 1, 2]) {
         cache.insert(id(crc), unpacked.clone(), Millis(time), 25_000);

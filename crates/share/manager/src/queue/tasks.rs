@@ -52,20 +52,20 @@ impl LoadedSharePartition {
     /// Persists changes until none are left. Acknowledgements that arrive during a write are batched into the
     /// next one.
     async fn write_state(self: Arc<Self>) {
-        let next = |state: &mut State| {
+        let take_next_write = |state: &mut State| {
             let write = state.core.take_write();
             state.is_writing_state = write.is_some();
             Some((write?, std::mem::take(&mut state.unwritten)))
         };
         let mut backoff = BACKOFF;
         // The loop ends when nothing is left to write, or when the share partition is closed.
-        while let Some((write, confirmations)) = self.change(next).flatten() {
+        while let Some((write, confirmations)) = self.change(take_next_write).flatten() {
             let result = self.store(write).await;
-            let end = |state: &mut State| {
+            let finish_write = |state: &mut State| {
                 state.write_error = result.as_ref().err().map(|error| error.code);
                 state.core.on_write_finished(result.is_ok());
             };
-            if self.change(end).is_none() {
+            if self.change(finish_write).is_none() {
                 // The share partition was closed during the write. It may have been loaded again before the
                 // write arrived, and would then redeliver the records, so do not report success.
                 return confirm(confirmations, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
@@ -115,7 +115,8 @@ impl LoadedSharePartition {
         {
             return Ok(history);
         }
-        let (epoch, history) = self.replica.leader_epochs(|all| LeaderEpochHistory::of(all).recent())?;
+        let (epoch, history) =
+            self.replica.leader_epochs(|all| LeaderEpochHistory::from_epochs(all).recent())?;
         // If another broker was the leader in between, the log may no longer have the records that the
         // outcomes refer to.
         if let Some(state) = lock(&self.state).as_mut()
@@ -129,7 +130,7 @@ impl LoadedSharePartition {
 
     /// Writes dead letters until none is left. Their records stay open as long as the writes fail.
     async fn write_letters(self: Arc<Self>) {
-        let next = |state: &mut State| {
+        let next_letters = |state: &mut State| {
             let letters = state.core.dead_letters();
             state.is_writing_letters = !letters.is_empty();
             state.is_writing_letters.then(|| (letters, state.core.settings().dead_letters.clone()))
@@ -137,7 +138,7 @@ impl LoadedSharePartition {
         let mut backoff = BACKOFF;
         let warnings = WarnOnce::default();
         let counts = &self.deliveries.counts;
-        while let Some((letters, settings)) = self.change(next).flatten() {
+        while let Some((letters, settings)) = self.change(next_letters).flatten() {
             // Without a dead-letter topic, the pending records are archived without dead letters.
             let Some(settings) = settings else {
                 let all = DeadLetter { offsets: 0..Offset::MAX, ..letters[0].clone() };

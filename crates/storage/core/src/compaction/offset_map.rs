@@ -101,19 +101,19 @@ impl OffsetMap {
         self.max_len = ((slots as f64 * load) as usize).clamp(1, slots - 1);
         let old = std::mem::replace(&mut self.slots, vec![0; slots]);
         for slot in old.into_iter().filter(|slot| *slot != 0) {
-            let at = self.find_slot(slot >> 32);
-            self.slots[at] = slot;
+            let index = self.find_slot(slot >> 32);
+            self.slots[index] = slot;
         }
     }
 
     /// Returns the slot that contains a stored hash, or else the free slot where it belongs.
     #[inline]
     fn find_slot(&self, stored: u128) -> usize {
-        let mut at = first_slot(stored, self.slots.len());
-        while self.slots[at] != 0 && self.slots[at] >> 32 != stored {
-            at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
+        let mut index = first_slot(stored, self.slots.len());
+        while self.slots[index] != 0 && self.slots[index] >> 32 != stored {
+            index = if index + 1 == self.slots.len() { 0 } else { index + 1 };
         }
-        at
+        index
     }
 
     /// Returns the size of the table in bytes.
@@ -147,14 +147,14 @@ impl OffsetMap {
             self.grow();
         }
         let hash = key.stored();
-        let at = self.find_slot(hash);
-        if self.slots[at] == 0 {
+        let index = self.find_slot(hash);
+        if self.slots[index] == 0 {
             if self.len == self.max_len {
                 return false;
             }
             self.len += 1;
         }
-        self.slots[at] = hash << 32 | u128::from(relative);
+        self.slots[index] = hash << 32 | u128::from(relative);
         self.latest = self.latest.max(offset);
         true
     }

@@ -69,12 +69,12 @@ pub fn assess(log: &LogSummary<'_>, limits: &CleaningLimits, now: Millis) -> Opt
     let too_young = |segment: &SegmentSummary| {
         limits.min_lag_ms > 0 && segment.max_timestamp > now.0.saturating_sub(limits.min_lag_ms)
     };
-    let end_of = |index: usize| sealed.get(index + 1).map_or(active.base, |next| next.base);
+    let segment_end = |index: usize| sealed.get(index + 1).map_or(active.base, |next| next.base);
     // Count the dirty segments up to the first one that is too young or extends past the last stable offset.
     let cleanable = sealed[dirty..]
         .iter()
         .enumerate()
-        .take_while(|(at, segment)| end_of(dirty + at) <= log.last_stable_offset && !too_young(segment))
+        .take_while(|(at, segment)| segment_end(dirty + at) <= log.last_stable_offset && !too_young(segment))
         .count();
     let end = sealed.get(dirty + cleanable).map_or(active.base, |segment| segment.base);
     if end <= first_dirty {

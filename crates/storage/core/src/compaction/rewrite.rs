@@ -91,10 +91,13 @@ impl CleaningParams {
 
     /// Converts the error for a record larger than `record_limit` into `None`, which means that the batch is
     /// left unchanged.
-    fn readable(&self, choice: Result<FilterCounts, BatchError>) -> Result<Option<FilterCounts>, BatchError> {
-        match choice {
+    fn skip_if_oversized(
+        &self,
+        counts: Result<FilterCounts, BatchError>,
+    ) -> Result<Option<FilterCounts>, BatchError> {
+        match counts {
             Err(BatchError::TooLarge { .. }) if self.record_limit <= self.memory_limit => Ok(None),
-            choice => choice.map(Some),
+            counts => counts.map(Some),
         }
     }
 }
@@ -123,9 +126,9 @@ pub struct Cleaning {
     map: OffsetMap,
     first_dirty: Offset,
     /// The transaction state of the first pass.
-    indexed: Transactions,
+    first_pass_transactions: Transactions,
     /// The transaction state of the second pass.
-    cleaned: Transactions,
+    second_pass_transactions: Transactions,
     params: CleaningParams,
     filter: BatchFilter,
     stats: CleaningStats,
@@ -140,15 +143,15 @@ pub struct Cleaning {
 impl Cleaning {
     /// Begins a cleaning of a log that is dirty from `first_dirty` on.
     pub fn new(map: OffsetMap, first_dirty: Offset, params: CleaningParams) -> Self {
-        let indexed = Transactions::new(params.aborted.clone());
-        let cleaned = Transactions::new(params.aborted.clone());
+        let first_pass_transactions = Transactions::new(params.aborted.clone());
+        let second_pass_transactions = Transactions::new(params.aborted.clone());
         let filter = BatchFilter::default();
         let stats = CleaningStats::default();
         Self {
             map,
             first_dirty,
-            indexed,
-            cleaned,
+            first_pass_transactions,
+            second_pass_transactions,
             params,
             filter,
             stats,
@@ -169,7 +172,8 @@ impl Cleaning {
             return Ok(true);
         }
         let skip = header.is_control()
-            || header.is_transactional() && self.indexed.is_aborted(header.producer_id, header.last_offset());
+            || header.is_transactional()
+                && self.first_pass_transactions.is_aborted(header.producer_id, header.last_offset());
         let mut has_capacity = true;
         if !skip {
             let hasher = self.map.hasher();
@@ -191,7 +195,7 @@ impl Cleaning {
             });
             // The closure returns 0 (keep no records), because this pass only reads keys. If the batch has a
             // record beyond the limit, `clean` keeps the whole batch, so the map needs no entries for it.
-            self.params.readable(indexed)?;
+            self.params.skip_if_oversized(indexed)?;
         }
         if has_capacity {
             self.map.cover(header.last_offset());
@@ -229,13 +233,13 @@ impl Cleaning {
     /// remove these transactions from the producer table before the cleaned segments replace the old ones,
     /// because consumers would otherwise look for markers that no longer exist.
     pub fn take_aborted_without_batches(&mut self) -> Vec<Offset> {
-        std::mem::take(&mut self.cleaned.without_batches)
+        std::mem::take(&mut self.second_pass_transactions.without_batches)
     }
 
     /// Resets the second pass, so that [`clean`](Self::clean) can start again at the first batch of the log
     /// after retention has deleted segments. The offset map is kept.
     pub fn rewind(&mut self) {
-        self.cleaned = Transactions::new(self.params.aborted.clone());
+        self.second_pass_transactions = Transactions::new(self.params.aborted.clone());
         self.epoch = None;
     }
 
@@ -274,7 +278,8 @@ impl Cleaning {
         let discard = if header.is_control() {
             obsolete_marker && past_horizon
         } else {
-            header.is_transactional() && self.cleaned.is_aborted(header.producer_id, header.last_offset())
+            header.is_transactional()
+                && self.second_pass_transactions.is_aborted(header.producer_id, header.last_offset())
         };
         if discard {
             return Ok(self.without_records(header, keeps_header, out));
@@ -296,25 +301,28 @@ impl Cleaning {
         };
         // The filter calls `decide` for each record, and then the closure for a group of decisions at a time,
         // so that their map lookups can be prefetched. The closure returns a bit mask of the records to keep.
-        let choice = params.readable(filter.choose(header, payload, limit, decide, |decisions| {
-            map.prefetch(decisions.iter().filter_map(RecordDecision::key));
-            kept_bits(decisions.iter().map(|decision| match decision {
-                RecordDecision::Stays => true,
-                RecordDecision::Goes => false,
-                RecordDecision::StaysIfLast(key, offset) => map.get(*key).is_none_or(|last| *offset >= last),
-            }))
-        }))?;
+        let counts =
+            params.skip_if_oversized(filter.choose(header, payload, limit, decide, |decisions| {
+                map.prefetch(decisions.iter().filter_map(RecordDecision::key));
+                kept_bits(decisions.iter().map(|decision| match decision {
+                    RecordDecision::Stays => true,
+                    RecordDecision::Goes => false,
+                    RecordDecision::StaysIfLast(key, offset) => {
+                        map.get(*key).is_none_or(|last| *offset >= last)
+                    }
+                }))
+            }))?;
         // A record is larger than `record_limit`, so the batch stays as it is.
-        let Some(choice) = choice else {
+        let Some(counts) = counts else {
             *has_oversized_batch = true;
             return Ok(BatchOutcome::Unchanged);
         };
-        stats.records_kept += u64::from(choice.kept.unsigned_abs());
-        if choice.kept == 0 {
+        stats.records_kept += u64::from(counts.kept.unsigned_abs());
+        if counts.kept == 0 {
             return Ok(self.without_records(header, keeps_header, out));
         }
-        let needs_horizon = (choice.has_tombstone || obsolete_marker) && header.delete_horizon().is_none();
-        if choice.removed == 0 && !needs_horizon {
+        let needs_horizon = (counts.has_tombstone || obsolete_marker) && header.delete_horizon().is_none();
+        if counts.removed == 0 && !needs_horizon {
             return Ok(BatchOutcome::Unchanged);
         }
         let horizon = needs_horizon.then(|| now.saturating_add(self.params.delete_retention_ms));
@@ -357,6 +365,6 @@ impl Cleaning {
         let Some(marker) = first_key.and_then(|key| TransactionOutcome::from_key(&key)) else {
             return Ok(false);
         };
-        Ok(self.cleaned.is_obsolete(header.producer_id, header.last_offset(), marker))
+        Ok(self.second_pass_transactions.is_obsolete(header.producer_id, header.last_offset(), marker))
     }
 }

@@ -23,22 +23,22 @@ pub(super) struct Transactions {
 
 impl Transactions {
     pub(super) fn new(mut aborted: Vec<AbortedTransaction>) -> Self {
-        aborted.sort_unstable_by_key(|ended| std::cmp::Reverse(ended.first_offset));
+        aborted.sort_unstable_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
         Self { later: aborted, ..Self::default() }
     }
 
     /// Returns the aborted transaction of `producer` that contains `offset`.
     fn aborted(&mut self, producer: ProducerId, offset: Offset) -> Option<&mut (AbortedTransaction, bool)> {
-        while let Some(ended) = self.later.pop_if(|ended| ended.first_offset <= offset) {
-            self.begun.insert(ended.producer_id, (ended, false));
+        while let Some(transaction) = self.later.pop_if(|transaction| transaction.first_offset <= offset) {
+            self.begun.insert(transaction.producer_id, (transaction, false));
         }
-        self.begun.get_mut(&producer).filter(|(ended, _)| offset <= ended.last_offset)
+        self.begun.get_mut(&producer).filter(|(transaction, _)| offset <= transaction.last_offset)
     }
 
     /// True if a transactional batch belongs to an aborted transaction.
     pub(super) fn is_aborted(&mut self, producer: ProducerId, last_offset: Offset) -> bool {
-        if let Some((_, met)) = self.aborted(producer, last_offset) {
-            *met = true;
+        if let Some((_, has_seen_batch)) = self.aborted(producer, last_offset) {
+            *has_seen_batch = true;
             return true;
         }
         self.committed.insert(producer);
@@ -58,8 +58,8 @@ impl Transactions {
         // The flag is true if the pass has seen a batch of the aborted transaction.
         match self.aborted(producer, offset).copied() {
             Some((_, true)) => false,
-            Some((ended, false)) => {
-                self.without_batches.push(ended.first_offset);
+            Some((transaction, false)) => {
+                self.without_batches.push(transaction.first_offset);
                 true
             }
             None => true,

@@ -15,15 +15,18 @@ impl AbortedBatches {
     /// Builds the lookup from transactions in any order.
     #[must_use]
     pub fn new(mut aborted: Vec<AbortedTransaction>) -> Self {
-        aborted.sort_unstable_by_key(|one| (one.producer_id, one.last_offset));
+        aborted.sort_unstable_by_key(|aborted_txn| (aborted_txn.producer_id, aborted_txn.last_offset));
         Self(aborted)
     }
 
     /// True if the producer's transactional records at `offsets` are aborted.
     #[must_use]
     pub fn contains(&self, producer: ProducerId, offsets: &Range<Offset>) -> bool {
-        let next =
-            self.0.partition_point(|one| (one.producer_id, one.last_offset) <= (producer, offsets.start));
-        self.0.get(next).is_some_and(|one| one.producer_id == producer && one.first_offset < offsets.end)
+        let next = self.0.partition_point(|aborted_txn| {
+            (aborted_txn.producer_id, aborted_txn.last_offset) <= (producer, offsets.start)
+        });
+        self.0.get(next).is_some_and(|aborted_txn| {
+            aborted_txn.producer_id == producer && aborted_txn.first_offset < offsets.end
+        })
     }
 }

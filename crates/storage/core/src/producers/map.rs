@@ -31,7 +31,7 @@ struct Block {
 
 impl Block {
     /// Packs sorted entries. `None` if there are none.
-    fn of(entries: &[(ProducerId, ProducerState)]) -> Option<Self> {
+    fn from_entries(entries: &[(ProducerId, ProducerState)]) -> Option<Self> {
         debug_assert!(entries.is_sorted_by(|a, b| a.0 < b.0), "the ids of a block ascend");
         let (first, state) = entries.first()?;
         let mut block = Self { base: DeltaBase::of(*first, state), last: *first, bytes: Vec::new() };
@@ -48,7 +48,7 @@ impl Block {
         let mut rest = if id > self.last { &[][..] } else { &self.bytes[..] };
         loop {
             let start = len - rest.len();
-            match packed::next(&mut rest, self.base) {
+            match packed::take_entry(&mut rest, self.base) {
                 Some((found, _)) if found < id => {}
                 Some((found, _)) if found == id => return start..len - rest.len(),
                 _ => return start..start,
@@ -60,7 +60,7 @@ impl Block {
     fn read(&self, byte_range: Range<usize>) -> impl Iterator<Item = (ProducerId, ProducerState)> {
         let mut rest = &self.bytes[byte_range];
         std::iter::from_fn(move || {
-            let (id, body) = packed::next(&mut rest, self.base)?;
+            let (id, body) = packed::take_entry(&mut rest, self.base)?;
             Some((id, packed::unpack(body, self.base).expect("this block has packed the entry")))
         })
     }
@@ -187,7 +187,7 @@ impl ProducerMap {
     }
 
     fn add_block(&mut self, entries: &[(ProducerId, ProducerState)]) {
-        if let Some(block) = Block::of(entries) {
+        if let Some(block) = Block::from_entries(entries) {
             let key = entries[0].0;
             debug_assert!(
                 self.blocks.range(..=key).next_back().is_none_or(|(_, earlier)| earlier.last < key),

@@ -42,28 +42,31 @@ pub(super) struct Packed {
 impl Packed {
     pub(super) fn new(base: DeltaBase, id: ProducerId, state: &ProducerState) -> Self {
         let mut out = Self { bytes: [0; MAX_ENTRY], len: 0 };
-        out.put(id, base.id);
+        out.put_delta(id, base.id);
         // Reserve two bytes for the length and the flags, which are filled in at the end.
         let length_at = out.len;
         out.len += 2;
         let mut flags = state.batches().len() as u8;
-        out.put(state.last_append.0, base.time);
+        out.put_delta(state.last_append.0, base.time);
         if (state.epoch, state.coordinator_epoch) != (0, -1) {
             flags |= EPOCHS;
-            out.put(state.epoch.into(), 0);
-            out.put(state.coordinator_epoch.into(), 0);
+            out.put_delta(state.epoch.into(), 0);
+            out.put_delta(state.coordinator_epoch.into(), 0);
         }
         if let Some(first) = state.transaction_start {
             flags |= TRANSACTION;
-            out.put(first, base.offset);
+            out.put_delta(first, base.offset);
         }
         let mut previous = before_first(base, state.last_append);
         for batch in state.batches() {
-            out.put(batch.first_sequence.into(), previous.last_sequence.into());
-            out.put(batch.last_sequence.into(), batch.first_sequence.into());
-            out.put(batch.offset_delta.into(), batch.last_sequence.wrapping_sub(batch.first_sequence).into());
-            out.put(batch.last_offset, previous.last_offset);
-            out.put(batch.timestamp.0, previous.timestamp.0);
+            out.put_delta(batch.first_sequence.into(), previous.last_sequence.into());
+            out.put_delta(batch.last_sequence.into(), batch.first_sequence.into());
+            out.put_delta(
+                batch.offset_delta.into(),
+                batch.last_sequence.wrapping_sub(batch.first_sequence).into(),
+            );
+            out.put_delta(batch.last_offset, previous.last_offset);
+            out.put_delta(batch.timestamp.0, previous.timestamp.0);
             previous = *batch;
         }
         out.bytes[length_at] = (out.len - length_at - 1) as u8;
@@ -76,7 +79,7 @@ impl Packed {
     }
 
     /// Appends the difference between `number` and `reference` as a zigzag varint.
-    fn put(&mut self, number: i64, reference: i64) {
+    fn put_delta(&mut self, number: i64, reference: i64) {
         let difference = number.wrapping_sub(reference);
         let mut rest = ((difference << 1) ^ (difference >> 63)) as u64;
         while rest >= 0x80 {
@@ -94,8 +97,8 @@ fn before_first(base: DeltaBase, last_append: Millis) -> SentBatch {
     SentBatch { last_offset: base.offset, timestamp: last_append, ..SentBatch::default() }
 }
 
-/// Consumes a number that [`Packed::put`] wrote with the same reference value.
-fn take(from: &mut &[u8], reference: i64) -> Option<i64> {
+/// Consumes a number that [`Packed::put_delta`] wrote with the same reference value.
+fn take_delta(from: &mut &[u8], reference: i64) -> Option<i64> {
     let mut zigzag = 0_u64;
     let mut shift = 0;
     while let [byte, rest @ ..] = *from
@@ -111,14 +114,14 @@ fn take(from: &mut &[u8], reference: i64) -> Option<i64> {
     None
 }
 
-fn take_i32(from: &mut &[u8], reference: i32) -> Option<i32> {
-    take(from, reference.into())?.try_into().ok()
+fn take_delta_i32(from: &mut &[u8], reference: i32) -> Option<i32> {
+    take_delta(from, reference.into())?.try_into().ok()
 }
 
 /// Consumes the first entry, and returns its id and the bytes for [`unpack`]. Returns `None` at the end of
 /// the input, or if it is corrupt.
-pub(super) fn next<'a>(from: &mut &'a [u8], base: DeltaBase) -> Option<(ProducerId, &'a [u8])> {
-    let id = take(from, base.id)?;
+pub(super) fn take_entry<'a>(from: &mut &'a [u8], base: DeltaBase) -> Option<(ProducerId, &'a [u8])> {
+    let id = take_delta(from, base.id)?;
     let (len, rest) = from.split_first()?;
     let (body, rest) = rest.split_at_checked(usize::from(*len))?;
     *from = rest;
@@ -130,21 +133,21 @@ pub(super) fn unpack(body: &[u8], base: DeltaBase) -> Option<ProducerState> {
     let (flags, mut rest) = body.split_first()?;
     let from = &mut rest;
     let mut state = ProducerState::new(0);
-    state.last_append = Millis(take(from, base.time)?);
+    state.last_append = Millis(take_delta(from, base.time)?);
     if flags & EPOCHS != 0 {
-        state.epoch = take(from, 0)?.try_into().ok()?;
-        state.coordinator_epoch = take_i32(from, 0)?;
+        state.epoch = take_delta(from, 0)?.try_into().ok()?;
+        state.coordinator_epoch = take_delta_i32(from, 0)?;
     }
     if flags & TRANSACTION != 0 {
-        state.transaction_start = Some(take(from, base.offset)?);
+        state.transaction_start = Some(take_delta(from, base.offset)?);
     }
     let mut previous = before_first(base, state.last_append);
     for _ in 0..flags & BATCHES {
-        let first_sequence = take_i32(from, previous.last_sequence)?;
-        let last_sequence = take_i32(from, first_sequence)?;
-        let offset_delta = take_i32(from, last_sequence.wrapping_sub(first_sequence))?;
-        let last_offset = take(from, previous.last_offset)?;
-        let timestamp = Millis(take(from, previous.timestamp.0)?);
+        let first_sequence = take_delta_i32(from, previous.last_sequence)?;
+        let last_sequence = take_delta_i32(from, first_sequence)?;
+        let offset_delta = take_delta_i32(from, last_sequence.wrapping_sub(first_sequence))?;
+        let last_offset = take_delta(from, previous.last_offset)?;
+        let timestamp = Millis(take_delta(from, previous.timestamp.0)?);
         previous = SentBatch { first_sequence, last_sequence, last_offset, offset_delta, timestamp };
         state.remember(previous);
     }

@@ -80,7 +80,7 @@ impl ProducerTable {
         let from = &mut bytes;
         let mut table = Self::default();
         let mut base = DeltaBase::default();
-        for _ in 0..count(from, PACKED_MIN)? {
+        for _ in 0..read_count(from, PACKED_MIN)? {
             let (id, producer) = packed_producer(from, base)?;
             base = DeltaBase::of(id, &producer);
             if let Some(first) = producer.transaction_start {
@@ -88,13 +88,13 @@ impl ProducerTable {
             }
             table.producers.insert(id, &producer);
         }
-        let unused = count(from, UNUSED)?;
+        let unused = read_count(from, UNUSED)?;
         from.advance(unused * UNUSED);
-        for _ in 0..count(from, UNREPLICATED)? {
+        for _ in 0..read_count(from, UNREPLICATED)? {
             let first = from.get_i64();
             table.transactions.unreplicated.insert(first, from.get_i64());
         }
-        for _ in 0..count(from, ABORTED)? {
+        for _ in 0..read_count(from, ABORTED)? {
             table.transactions.aborted.push(AbortedTransaction {
                 producer_id: from.get_i64(),
                 first_offset: from.get_i64(),
@@ -111,7 +111,7 @@ fn put_count(out: &mut BytesMut, count: usize) {
 }
 
 /// Reads a count of items that have at least `size` bytes each, and checks that enough bytes follow.
-fn count(from: &mut &[u8], size: usize) -> Result<usize, SnapshotError> {
+fn read_count(from: &mut &[u8], size: usize) -> Result<usize, SnapshotError> {
     let count = from.try_get_u32().map_err(|_| SnapshotError::Corrupt)? as usize;
     if count.checked_mul(size).is_some_and(|bytes| bytes <= from.len()) {
         Ok(count)
@@ -121,6 +121,6 @@ fn count(from: &mut &[u8], size: usize) -> Result<usize, SnapshotError> {
 }
 
 fn packed_producer(from: &mut &[u8], base: DeltaBase) -> Result<(i64, ProducerState), SnapshotError> {
-    let (id, body) = packed::next(from, base).ok_or(SnapshotError::Corrupt)?;
+    let (id, body) = packed::take_entry(from, base).ok_or(SnapshotError::Corrupt)?;
     Ok((id, packed::unpack(body, base).ok_or(SnapshotError::Corrupt)?))
 }

@@ -82,7 +82,7 @@ struct OpenTransaction {
     offset: Offset,
     timestamp: Millis,
     /// The producer's first marker between this gap and the next one, with its epoch.
-    next: Option<(TransactionOutcome, ProducerEpoch)>,
+    next_marker: Option<(TransactionOutcome, ProducerEpoch)>,
 }
 
 /// Why a transaction needs a synthetic marker. If the gap is too small for all markers, the variants listed
@@ -105,7 +105,7 @@ enum MarkerReason {
 
 impl OpenTransaction {
     fn new(epoch: ProducerEpoch, offset: Offset, timestamp: Millis) -> Self {
-        Self { epoch, offset, timestamp, next: None }
+        Self { epoch, offset, timestamp, next_marker: None }
     }
 
     /// Returns the stored outcome, if any, and the reason for a synthetic marker. Returns `None` if the
@@ -116,8 +116,9 @@ impl OpenTransaction {
         gap_end: Offset,
         outcomes: &KnownOutcomes,
     ) -> Option<(Option<TransactionOutcome>, MarkerReason)> {
-        let has_batch = |one: &AbortedTransaction| {
-            one.producer_id == id && (one.first_offset..one.last_offset).contains(&self.offset)
+        let has_batch = |transaction: &AbortedTransaction| {
+            transaction.producer_id == id
+                && (transaction.first_offset..transaction.last_offset).contains(&self.offset)
         };
         let newer = outcomes.producers.aborted(self.offset, self.offset + 1);
         if let Some(aborted) = newer.chain(outcomes.stored.iter().copied()).find(has_batch) {
@@ -130,7 +131,7 @@ impl OpenTransaction {
         if self.offset < outcomes.end && start.is_none_or(|start| self.offset < start) {
             return Some((Some(TransactionOutcome::Commit), self.reason_for_commit()));
         }
-        let reason = match self.next {
+        let reason = match self.next_marker {
             Some((TransactionOutcome::Abort, _)) => MarkerReason::Precaution,
             Some((TransactionOutcome::Commit, epoch)) if epoch <= self.epoch.saturating_add(1) => {
                 MarkerReason::Ambiguous
@@ -143,7 +144,7 @@ impl OpenTransaction {
 
     /// Returns the reason for the marker of a transaction that is known to be committed.
     fn reason_for_commit(&self) -> MarkerReason {
-        match self.next {
+        match self.next_marker {
             Some((TransactionOutcome::Commit, _)) => MarkerReason::Precaution,
             Some((TransactionOutcome::Abort, _)) => MarkerReason::Contradicted,
             None => MarkerReason::Committed,
@@ -186,9 +187,9 @@ impl LostMarkers {
     /// Begins the pass. `producers` is the state at the start of the local log. The gaps must be in ascending
     /// order.
     pub fn new(producers: &ProducerTable, gaps: impl IntoIterator<Item = Range<Offset>>) -> Self {
-        let open = producers.iter().filter_map(|(id, one)| {
-            let offset = one.transaction_start()?;
-            Some((id, OpenTransaction::new(one.epoch(), offset, one.last_timestamp())))
+        let open = producers.iter().filter_map(|(id, state)| {
+            let offset = state.transaction_start()?;
+            Some((id, OpenTransaction::new(state.epoch(), offset, state.last_timestamp())))
         });
         let gaps = gaps.into_iter().collect();
         Self { gaps, open: open.collect(), at_gaps: Vec::new() }
@@ -196,12 +197,12 @@ impl LostMarkers {
 
     /// Processes the next batch. `end` is set if the batch is a marker.
     pub fn record(&mut self, batch: &BatchInfo, end: Option<TransactionEnd>) {
-        self.reach(batch.base_offset);
+        self.pass_gaps_up_to(batch.base_offset);
         let BatchInfo { producer_id: id, epoch, .. } = *batch;
         if let Some(end) = end {
             self.open.remove(&id);
-            if let Some(open) = self.at_gaps.last_mut().and_then(|all| all.get_mut(&id)) {
-                open.next.get_or_insert((end.marker, epoch));
+            if let Some(open) = self.at_gaps.last_mut().and_then(|open_at_gap| open_at_gap.get_mut(&id)) {
+                open.next_marker.get_or_insert((end.marker, epoch));
             }
         } else if batch.transactional && !batch.control && id != NO_PRODUCER_ID {
             self.open.insert(id, OpenTransaction::new(epoch, batch.last_offset, batch.max_timestamp));
@@ -209,7 +210,7 @@ impl LostMarkers {
     }
 
     /// Saves the currently open transactions for each further gap that begins at or before `offset`.
-    fn reach(&mut self, offset: Offset) {
+    fn pass_gaps_up_to(&mut self, offset: Offset) {
         while self.gaps.get(self.at_gaps.len()).is_some_and(|gap| gap.start <= offset) {
             self.at_gaps.push(self.open.clone());
         }
@@ -218,21 +219,21 @@ impl LostMarkers {
     /// Returns one offset from each transaction that may need a marker. All batches before the last gap must
     /// have been recorded. Later batches are needed only if the result is not empty.
     pub fn offsets(&mut self) -> BTreeSet<Offset> {
-        self.reach(Offset::MAX);
+        self.pass_gaps_up_to(Offset::MAX);
         self.at_gaps.iter().flat_map(BTreeMap::values).map(|open| open.offset).collect()
     }
 
     /// Ends the pass, and returns the synthetic markers. Each transaction gets its stored outcome, or an
     /// abort if that is unknown.
     pub fn decide(mut self, outcomes: &KnownOutcomes) -> SyntheticMarkers {
-        self.reach(Offset::MAX);
+        self.pass_gaps_up_to(Offset::MAX);
         let mut by_gap = Vec::new();
         // Both collections identify a transaction by the offset of its last surviving batch. One that gets no
         // marker in a gap may still get one in a later gap.
         let mut ended = BTreeSet::new();
         let mut undecided = BTreeMap::new();
-        for (gap, all) in self.gaps.iter().zip(&self.at_gaps) {
-            let unended = all.iter().filter(|(_, open)| !ended.contains(&open.offset));
+        for (gap, open_at_gap) in self.gaps.iter().zip(&self.at_gaps) {
+            let unended = open_at_gap.iter().filter(|(_, open)| !ended.contains(&open.offset));
             let mut due: Vec<_> = unended
                 .filter_map(|(id, open)| Some((open.needed_marker(*id, gap.end, outcomes)?, *id, open)))
                 .collect();

@@ -136,27 +136,27 @@ impl<L> TailCache<L> {
         let mut prepared = PreparedBatches { batches: SmallVec::with_capacity(batches.len()), own_bytes: 0 };
         let (chunk, chunk_guard) = &mut *self.chunk.lock();
         for batch in batches {
-            let copied = batch.size_in_bytes() <= COPY_MAX;
+            let is_copied = batch.size_in_bytes() <= COPY_MAX;
             // A small batch is copied into the chunk as a whole. Of a large one, only the header is copied.
-            let len = if copied { batch.size_in_bytes() } else { batch.head.len() };
+            let len = if is_copied { batch.size_in_bytes() } else { batch.head.len() };
             if chunk.capacity() - chunk.len() < len {
                 *chunk = BytesMut::with_capacity(CHUNK);
                 *chunk_guard = Some(self.accounting.count(CHUNK));
             }
             chunk.extend_from_slice(&batch.head);
-            if copied {
+            if is_copied {
                 chunk.extend_from_slice(&batch.payload);
             }
             let head = chunk.split().freeze();
             prepared.own_bytes += len + OVERHEAD;
-            let rest = if copied { Bytes::new() } else { batch.payload.clone() };
-            let pin = if copied { None } else { pin };
+            let rest = if is_copied { Bytes::new() } else { batch.payload.clone() };
+            let pin = if is_copied { None } else { pin };
             // A pin counts the whole network buffer once. Without a pin, the payload is counted by itself.
             let rest_guard = match pin {
                 Some(pin) => Some(Arc::clone(pin.count(&self.accounting))),
                 None => {
                     prepared.own_bytes += rest.len();
-                    (!copied).then(|| self.accounting.count(rest.len()))
+                    (!is_copied).then(|| self.accounting.count(rest.len()))
                 }
             };
             let buffers = [chunk_guard.clone(), rest_guard];
@@ -288,7 +288,7 @@ mod tests {
             dir.create_log(&partition, TopicId::METADATA, Arc::default()).expect("creates")
         };
         let mut logs = [log(0), log(1), log(2)];
-        let tail = &dir.shared.tail;
+        let tail = &dir.shared.tail_cache;
         for round in 0..200 {
             let log = &mut logs[round % 3];
             let batch = batch([10, 30_000, 12_000][round % 3]).stamp(log.log_end(), 0);

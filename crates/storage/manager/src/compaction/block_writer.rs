@@ -45,7 +45,7 @@ pub(crate) struct BlockWriter {
 impl BlockWriter {
     /// Creates a writer for an empty file.
     pub(crate) fn new(shared: &Arc<SharedDir>, path: PathBuf, file: File) -> Self {
-        let direct = shared.direct.load(Ordering::Relaxed) && set_direct(&file, true).is_ok();
+        let direct = shared.use_direct_io.load(Ordering::Relaxed) && set_direct(&file, true).is_ok();
         let shared = Arc::clone(shared);
         let buffer = Vec::new();
         Self { shared, path, file, direct, buffer, begin: 0, written: 0 }
@@ -71,7 +71,7 @@ impl BlockWriter {
     /// # Errors
     /// [`StorageError`] if the disk is full or fails, and any error of `throttle`.
     pub(crate) fn write_steps<T: IoThrottle>(&mut self, throttle: &T) -> Result<(), T::Error> {
-        let mut step = step_of(throttle);
+        let mut step = next_write_size(throttle);
         if self.unwritten() < step {
             return Ok(());
         }
@@ -79,7 +79,7 @@ impl BlockWriter {
         while self.unwritten() >= step {
             self.write(step)?;
             throttle.on_transferred(step)?;
-            step = step_of(throttle);
+            step = next_write_size(throttle);
         }
         self.align();
         Ok(())
@@ -129,7 +129,7 @@ impl BlockWriter {
                 // the page cache.
                 Err(e) if e.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => {
                     tracing::info!("O_DIRECT is not supported: compaction uses the page cache");
-                    self.shared.direct.store(false, Ordering::Relaxed);
+                    self.shared.use_direct_io.store(false, Ordering::Relaxed);
                     self.leave_direct()?;
                 }
                 written => {
@@ -164,7 +164,7 @@ impl BlockWriter {
 }
 
 /// Returns the size of the next write: a multiple of the page size.
-fn step_of(throttle: &impl IoThrottle) -> usize {
+fn next_write_size(throttle: &impl IoThrottle) -> usize {
     throttle.next_bytes().clamp(PAGE_BYTES, STEP) / PAGE_BYTES * PAGE_BYTES
 }
 

@@ -40,12 +40,12 @@ use crate::{
 #[derive(Debug)]
 pub struct SegmentRewrite {
     reader: Arc<LogReader>,
-    old: Vec<SealedSegment>,
-    out: BlockWriter,
+    old_segments: Vec<SealedSegment>,
+    writer: BlockWriter,
     segment: Segment,
     index: Index,
     interval: u32,
-    next: Offset,
+    next_offset: Offset,
 }
 
 impl SegmentRewrite {
@@ -83,12 +83,12 @@ impl SegmentRewrite {
             .with_descriptor_retry(|| options().map_err(StorageError::io("create", &path)))?;
         drop(not_removed);
         Ok(Self {
-            old: old.to_vec(),
-            out: BlockWriter::new(&reader.shared, path, file),
+            old_segments: old.to_vec(),
+            writer: BlockWriter::new(&reader.shared, path, file),
             segment: Segment::new(base, last.created),
             index: Index::default(),
             interval,
-            next: base,
+            next_offset: base,
             reader,
         })
     }
@@ -104,21 +104,21 @@ impl SegmentRewrite {
         throttle: &T,
         append: impl FnOnce(&mut Vec<u8>) -> Result<Option<BatchHeader>, T::Error>,
     ) -> Result<(), T::Error> {
-        let Some(header) = append(self.out.buffer())? else { return Ok(()) };
+        let Some(header) = append(self.writer.buffer())? else { return Ok(()) };
         let position = self.segment.size;
-        let ordered = header.base_offset >= self.next && header.next_offset() <= self.end();
+        let ordered = header.base_offset >= self.next_offset && header.next_offset() <= self.end();
         if !ordered || !self.segment.add_batch(&mut self.index, &header, self.interval) {
             let what = "the offsets of a batch do not fit into the segment: check the disk for errors";
-            return Err(StorageError::Segment { path: self.out.path().to_owned(), position, what }.into());
+            return Err(StorageError::Segment { path: self.writer.path().to_owned(), position, what }.into());
         }
-        self.next = header.next_offset();
-        self.out.write_steps(throttle)
+        self.next_offset = header.next_offset();
+        self.writer.write_steps(throttle)
     }
 
     /// Returns the offset after the last batch.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
-        self.next
+        self.next_offset
     }
 
     /// Returns the size in bytes.
@@ -132,11 +132,11 @@ impl SegmentRewrite {
     /// segment in addition to the new one.
     #[must_use]
     pub fn must_reach(&self) -> Option<Offset> {
-        self.old[1..].iter().rfind(|old| old.size > 0).map(SealedSegment::base_offset)
+        self.old_segments[1..].iter().rfind(|old| old.size > 0).map(SealedSegment::base_offset)
     }
 
     fn end(&self) -> Offset {
-        self.old.last().map_or(0, |old| old.end)
+        self.old_segments.last().map_or(0, |old| old.end)
     }
 
     /// Replaces the old segments with the new one. Reads of the old segments that are in progress can finish.
@@ -148,16 +148,16 @@ impl SegmentRewrite {
     /// [`StorageError`] if the disk or the index store fails. If that happens halfway, the log accepts no
     /// more writes, and a restart recovers it.
     pub fn replace(mut self, throttle: &impl IoThrottle) -> Result<bool, StorageError> {
-        self.out.finish()?;
+        self.writer.finish()?;
         self.keep_modification_time()?;
-        let path = self.out.path();
-        sync_all(self.out.file(), path)?;
+        let path = self.writer.path();
+        sync_all(self.writer.file(), path)?;
         let reader = Arc::clone(&self.reader);
         let shared = Arc::clone(&reader.shared);
         let locks = (shared.checkpointing.lock(), reader.syncing.lock());
         let is_unchanged = {
             let state = reader.state.read();
-            sealed::position_in_log(&self.old, &state).is_some()
+            sealed::position_in_log(&self.old_segments, &state).is_some()
                 && !state.write_failed
                 && !reader.is_removed()
         };
@@ -193,22 +193,22 @@ impl SegmentRewrite {
     /// the state in memory may not match the files until a restart.
     fn swap_in(&self, swap: &Path, dir: &File) -> Result<Vec<OldSegment>, StorageError> {
         let reader = &self.reader;
-        let sync_names = || sync_all(dir, &reader.path());
-        sync_names()?;
+        let sync_dir = || sync_all(dir, &reader.path());
+        sync_dir()?;
         let segment = self.new_segment();
         {
             // Readers open files by name, so the renames and the state change must happen under the same
             // lock.
             let mut state = reader.state.write();
-            let position = sealed::position_in_log(&self.old, &state)
+            let position = sealed::position_in_log(&self.old_segments, &state)
                 .expect("segments change only under the lock that `replace` holds");
             // Newest first: if this stops halfway, the log still has its first segment.
-            for old in self.old.iter().rev() {
+            for old in self.old_segments.iter().rev() {
                 mark_deleted_if_exists(&reader.segment_path(old.base_offset()))?;
             }
             let path = reader.segment_path(self.segment.base);
             fs::rename(swap, &path).map_err(StorageError::io("rename", swap))?;
-            state.segments.splice(position..position + self.old.len(), [segment]);
+            state.segments.splice(position..position + self.old_segments.len(), [segment]);
             state.corruption.retain(|corruption| !self.range().contains(&corruption.segment));
             state.file_generation = state.file_generation.wrapping_add(1);
             // Drop the replaced batches from the tail cache, which would otherwise serve removed records.
@@ -218,22 +218,22 @@ impl SegmentRewrite {
         }
         // The new segment has the same name as the first old one, so a reader may have opened the new file
         // through the old handle. The old files are therefore removed by their `.deleted` names.
-        let old = self.old.iter().map(|old| OldSegment::new(reader, &old.handle)).collect();
-        sync_names()?;
+        let old = self.old_segments.iter().map(|old| OldSegment::new(reader, &old.handle)).collect();
+        sync_dir()?;
         // Write the checkpoint without the log start offset (`false`), and sync it (`true`). A full disk or a
         // lack of file descriptors is ignored, because startup then verifies the new segment until a later
         // checkpoint covers it.
-        checkpoint::write_one(reader, false, true).or_else(StorageError::unless_temporary)?;
+        checkpoint::write_one(reader, false, true).or_else(StorageError::ignore_if_temporary)?;
         Ok(old)
     }
 
     /// Sets the file's modification time to that of the last old segment. Kafka uses this time for records
     /// without timestamps.
     fn keep_modification_time(&self) -> Result<(), StorageError> {
-        let Some(last) = self.old.last() else { return Ok(()) };
+        let Some(last) = self.old_segments.last() else { return Ok(()) };
         let old = self.reader.open_segment(&last.handle)?;
-        let copied = old.metadata().and_then(|old| self.out.file().set_modified(old.modified()?));
-        copied.map_err(StorageError::io("set the time of", self.out.path()))
+        let copied = old.metadata().and_then(|old| self.writer.file().set_modified(old.modified()?));
+        copied.map_err(StorageError::io("set the time of", self.writer.path()))
     }
 
     fn new_segment(&self) -> Segment {
@@ -251,7 +251,7 @@ impl Drop for SegmentRewrite {
         if !self.reader.is_removed() {
             // After a replacement, the file no longer exists. If the removal fails, the next startup removes
             // the file.
-            let _ = fs::remove_file(self.out.path());
+            let _ = fs::remove_file(self.writer.path());
         }
     }
 }

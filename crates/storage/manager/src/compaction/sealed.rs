@@ -46,7 +46,7 @@ pub struct SealedSegment {
     pub(crate) created: i64,
     /// Base offset of the next segment.
     pub(crate) end: Offset,
-    /// Value of `LogState::tail_truncations` when the segment was listed.
+    /// Value of `LogState::end_truncations` when the segment was listed.
     pub(crate) tail_truncations: u32,
 }
 
@@ -64,7 +64,7 @@ impl LogReader {
                 size: segment.size,
                 created: segment.created,
                 end: next.base,
-                tail_truncations: state.tail_truncations,
+                tail_truncations: state.end_truncations,
             })
             .collect()
     }
@@ -78,7 +78,7 @@ pub(crate) fn position_in_log(listed: &[SealedSegment], state: &LogState) -> Opt
     let same = |(old, current): (&SealedSegment, &Segment)| {
         Arc::ptr_eq(&old.handle, &current.handle)
             && old.size == current.size
-            && old.tail_truncations == state.tail_truncations
+            && old.tail_truncations == state.end_truncations
     };
     let sealed = position + listed.len() < state.segments.len();
     (sealed && listed.iter().zip(current).all(same)).then_some(position)
@@ -100,7 +100,7 @@ impl SealedSegment {
     #[must_use]
     pub fn is_deleted(&self) -> bool {
         let state = self.reader.state.read();
-        state.tail_truncations == self.tail_truncations && self.end <= state.segments[0].base
+        state.end_truncations == self.tail_truncations && self.end <= state.segments[0].base
     }
 
     /// Sets the offset up to which the log is cleaned. [`LogDir::write_cleaned_offsets`] writes it to disk.
@@ -111,7 +111,7 @@ impl SealedSegment {
         {
             // Truncations hold this lock, so none happens between the check and the update.
             let _sync = self.reader.syncing.lock();
-            if self.reader.state.read().tail_truncations != self.tail_truncations {
+            if self.reader.state.read().end_truncations != self.tail_truncations {
                 return;
             }
             self.reader.cleaned.store(offset, Ordering::Relaxed);
@@ -138,16 +138,17 @@ impl SealedSegment {
     }
 
     /// Reads the segment in steps, which `throttle` sizes and throttles. After each step, passes the
-    /// complete batches to `each`. Returns false if `each` stopped the read with [`ControlFlow::Break`].
-    /// `buffer` is scratch space for one step plus the beginning of an incomplete batch.
+    /// complete batches to `on_chunk`. Returns false if `on_chunk` stopped the read with
+    /// [`ControlFlow::Break`]. `buffer` is scratch space for one step plus the beginning of an incomplete
+    /// batch.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk fails or a batch is malformed, and any error of `throttle` or `each`.
+    /// [`StorageError`] if the disk fails or a batch is malformed, and any error of `throttle` or `on_chunk`.
     pub fn read<T: IoThrottle>(
         &self,
         throttle: &T,
         buffer: &mut Vec<u8>,
-        mut each: impl FnMut(BatchChunk<'_>) -> Result<ControlFlow<()>, T::Error>,
+        mut on_chunk: impl FnMut(BatchChunk<'_>) -> Result<ControlFlow<()>, T::Error>,
     ) -> Result<bool, T::Error> {
         let file = self.reader.open_segment(&self.handle)?;
         // The buffer has `filled` bytes from `position` on.
@@ -156,37 +157,42 @@ impl SealedSegment {
         let mut running_digest = 0;
         while position < self.size {
             let step = throttle.next_bytes();
-            let got = self.read_step(&file, position + filled as u64, step, filled, buffer)?;
-            throttle.on_transferred(got)?;
-            filled += got;
+            let bytes_read = self.read_step(&file, position + filled as u64, step, filled, buffer)?;
+            throttle.on_transferred(bytes_read)?;
+            filled += bytes_read;
             // Find the length of the complete batches at the beginning of the buffer.
-            let mut len = 0;
-            while let Some(header) = self.header(position + len as u64, &buffer[len..filled])? {
-                if header.size_in_bytes() > filled - len {
+            let mut complete_len = 0;
+            while let Some(header) =
+                self.header(position + complete_len as u64, &buffer[complete_len..filled])?
+            {
+                if header.size_in_bytes() > filled - complete_len {
                     if header.size_in_bytes() > LARGE {
-                        self.check_length(&file, position + len as u64, &header)?;
+                        self.check_length(&file, position + complete_len as u64, &header)?;
                     }
                     break;
                 }
                 // Verify these batches here, because compaction may drop them based on their header alone.
                 if (header.is_transactional() || header.is_control())
-                    && !has_valid_crc(&(header, &buffer[len..len + header.size_in_bytes()]))
+                    && !has_valid_crc(&(header, &buffer[complete_len..complete_len + header.size_in_bytes()]))
                 {
-                    return Err(self.reader.unreadable(self.handle.base, position + len as u64).into());
+                    return Err(self
+                        .reader
+                        .corrupt_batch_error(self.handle.base, position + complete_len as u64)
+                        .into());
                 }
-                len += header.size_in_bytes();
+                complete_len += header.size_in_bytes();
                 running_digest = digest(running_digest, &header);
             }
-            if len > 0 {
-                let chunk = BatchChunk { bytes: &buffer[..len], segment: self, position };
-                if each(chunk)?.is_break() {
+            if complete_len > 0 {
+                let chunk = BatchChunk { bytes: &buffer[..complete_len], segment: self, position };
+                if on_chunk(chunk)?.is_break() {
                     return Ok(false);
                 }
                 // Move the incomplete batch to the front, where the next read completes it.
-                buffer.copy_within(len..filled, 0);
-                position += len as u64;
-                filled -= len;
-            } else if got == 0 {
+                buffer.copy_within(complete_len..filled, 0);
+                position += complete_len as u64;
+                filled -= complete_len;
+            } else if bytes_read == 0 {
                 return Err(self.corruption(position, "the segment ends within a batch").into());
             }
         }
@@ -195,7 +201,7 @@ impl SealedSegment {
         let view = self.reader.views().into_iter().find(|view| Arc::ptr_eq(&view.handle, &self.handle));
         match view.map(|view| self.reader.with_index(&view, Index::end)).transpose()? {
             Some(end) if end.digest != running_digest => {
-                Err(self.reader.unreadable(self.handle.base, 0).into())
+                Err(self.reader.corrupt_batch_error(self.handle.base, 0).into())
             }
             _ => Ok(true),
         }
@@ -216,12 +222,12 @@ impl SealedSegment {
             buffer.resize(filled + wanted, 0);
         }
         let out = &mut buffer[filled..filled + wanted];
-        let got = read_uncached(file, out, position, &self.reader.shared.use_dontcache)
+        let bytes_read = read_uncached(file, out, position, &self.reader.shared.use_dontcache)
             .map_err(|e| StorageError::io("read", self.reader.segment_path(self.handle.base))(e))?;
-        if got < wanted {
+        if bytes_read < wanted {
             return Err(self.corruption(position, "the file is shorter than before"));
         }
-        Ok(got)
+        Ok(bytes_read)
     }
 
     /// Parses the batch header at the beginning of `bytes`. Returns `None` if the header is incomplete.
@@ -280,7 +286,9 @@ impl<'a> BatchChunk<'a> {
             !has_valid_crc(&(*header, &self.bytes[*at..*at + header.size_in_bytes()]))
         };
         let first = self.batches().find(is_corrupt);
-        first.map_or(Ok(()), |(at, ..)| Err(reader.unreadable(handle.base, self.position + at as u64)))
+        first.map_or(Ok(()), |(at, ..)| {
+            Err(reader.corrupt_batch_error(handle.base, self.position + at as u64))
+        })
     }
 
     /// Returns the error for a batch with invalid records, which begins at byte `at`.

@@ -61,9 +61,9 @@ pub(crate) fn open_if_unused(
     expected: impl Fn(&Metadata) -> bool,
 ) -> Option<File> {
     let metadata = fs::symlink_metadata(path).ok()?;
-    let own = metadata.is_file() && metadata.nlink() == 1 && expected(&metadata);
-    let unread = own && metadata.len() > STEP && open_file.strong_count() == 0;
-    unread.then(|| File::options().write(true).open(path).ok()).flatten()
+    let is_unshared = metadata.is_file() && metadata.nlink() == 1 && expected(&metadata);
+    let may_truncate = is_unshared && metadata.len() > STEP && open_file.strong_count() == 0;
+    may_truncate.then(|| File::options().write(true).open(path).ok()).flatten()
 }
 
 /// Truncates a file step by step, until the remainder is small enough to be freed at once.

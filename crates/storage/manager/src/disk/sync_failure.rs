@@ -57,7 +57,10 @@ impl SyncFailureFlag {
     }
 
     /// Runs a sync of segments with the flag set. The flag stays set if the sync fails.
-    pub(crate) fn watch(&self, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
+    pub(crate) fn run_flagged_sync(
+        &self,
+        sync: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
         self.begin();
         sync().inspect(|()| self.record_success())
     }
@@ -68,9 +71,9 @@ impl SyncFailureFlag {
     }
 
     fn begin(&self) {
-        let mut open = self.unfinished.lock();
-        *open += 1;
-        if *open == 1 && self.file.write_all_at(SUSPECT, 0).is_err() {
+        let mut unfinished = self.unfinished.lock();
+        *unfinished += 1;
+        if *unfinished == 1 && self.file.write_all_at(SUSPECT, 0).is_err() {
             // A full disk must not prevent startup or a sync. An empty file also means that a sync may have
             // failed.
             let _ = self.file.set_len(0);
@@ -78,9 +81,9 @@ impl SyncFailureFlag {
     }
 
     fn record_success(&self) {
-        let mut open = self.unfinished.lock();
-        *open = open.saturating_sub(1);
-        if *open == 0 {
+        let mut unfinished = self.unfinished.lock();
+        *unfinished = unfinished.saturating_sub(1);
+        if *unfinished == 0 {
             // If this write fails, the only effect is that the next startup is slower.
             let _ = self.file.write_all_at(NO_FAILURE, 0);
         }
@@ -112,7 +115,7 @@ mod tests {
         let file = tempfile::tempfile().expect("a temporary file");
         let start = || SyncFailureFlag::new(file.try_clone().expect("clones"), false);
         let first = start();
-        first.watch(|| Ok(())).expect("succeeds");
+        first.run_flagged_sync(|| Ok(())).expect("succeeds");
         assert!(first.is_cache_suspect() && start().is_cache_suspect(), "no run has verified the logs");
         first.on_logs_verified();
         let second = start();
@@ -121,10 +124,12 @@ mod tests {
             assert!(start().is_cache_suspect(), "a kill during the sync");
             Ok(())
         };
-        second.watch(sync).expect("succeeds");
+        second.run_flagged_sync(sync).expect("succeeds");
         assert!(!start().is_cache_suspect());
-        second.watch(|| Err(StorageError::EarlierWriteFailed { path: "log".into() })).expect_err("fails");
-        second.watch(|| Ok(())).expect("succeeds for another log");
+        second
+            .run_flagged_sync(|| Err(StorageError::EarlierWriteFailed { path: "log".into() }))
+            .expect_err("fails");
+        second.run_flagged_sync(|| Ok(())).expect("succeeds for another log");
         assert!(start().is_cache_suspect());
     }
 }

@@ -55,7 +55,7 @@ impl Log {
         let mut index = Index::default();
         let fits = batches
             .iter()
-            .all(|it| segment.add_batch(&mut index, &it.header, self.config.index_interval_bytes));
+            .all(|batch| segment.add_batch(&mut index, &batch.header, self.config.index_interval_bytes));
         let _locks = (reader.shared.checkpointing.lock(), reader.syncing.lock());
         let end = batches.last().map(|last| last.header.next_offset());
         // The segment that will follow the new one. An empty segment at `base` does not count, because it is

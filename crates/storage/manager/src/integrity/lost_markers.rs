@@ -51,22 +51,22 @@ impl Log {
             );
             return Err(StorageError::Corrupt { path: reader.path(), what });
         }
-        let at_start = reader.producers_at_start()?.and_then(|bytes| decode(&bytes));
-        let mut lost = LostMarkers::new(&at_start.unwrap_or_default(), gaps.iter().cloned());
+        let at_start = reader.producers_at_start()?.and_then(|bytes| decode_producers(&bytes));
+        let mut lost_markers = LostMarkers::new(&at_start.unwrap_or_default(), gaps.iter().cloned());
         let mut record = |header: &BatchHeader, control: Option<&Batch>| {
-            lost.record(&header.into(), control.and_then(TransactionEnd::of));
+            lost_markers.record(&header.into(), control.and_then(TransactionEnd::of));
         };
         if !gaps.is_empty() {
             replay_verified(reader, self.log_start()..self.log_end(), &mut record)?;
         }
         let (end, producers) =
-            snapshot.and_then(|(end, bytes)| Some((end, decode(&bytes)?))).unwrap_or_default();
+            snapshot.and_then(|(end, bytes)| Some((end, decode_producers(&bytes)?))).unwrap_or_default();
         let mut outcomes = KnownOutcomes { end, producers, stored: Vec::new() };
         // Add the stored aborted transactions that span each offset whose outcome is in question.
-        for offset in lost.offsets() {
+        for offset in lost_markers.offsets() {
             outcomes.stored.extend(reader.aborted(offset..offset + 1, stored_end)?);
         }
-        let SyntheticMarkers { by_gap, undecided } = lost.decide(&outcomes);
+        let SyntheticMarkers { by_gap, undecided } = lost_markers.decide(&outcomes);
         if !undecided.is_empty() {
             let what = format!(
                 "the lost offsets are too few for the markers of the producers {undecided:?}, so a salvage \
@@ -77,19 +77,21 @@ impl Log {
         }
         let epochs = LeaderEpochs::new(self.epochs());
         let epoch = |gap: &Range<Offset>| epochs.epoch_of(gap.start.max(self.log_start())).unwrap_or(-1);
-        let guesses = by_gap.iter().flatten().filter(|one| one.is_guess);
+        let guesses = by_gap.iter().flatten().filter(|marker| marker.is_guess);
         Ok(GapBatches {
             batches: gaps
                 .iter()
                 .zip(&by_gap)
                 .map(|(gap, markers)| placeholder_batches(gap, markers, epoch(gap)))
                 .collect(),
-            presumed_aborts: guesses.map(|one| (one.batch.producer_id, one.batch.base_offset)).collect(),
+            presumed_aborts: guesses
+                .map(|marker| (marker.batch.producer_id, marker.batch.base_offset))
+                .collect(),
         })
     }
 }
 
-fn decode(snapshot: &[u8]) -> Option<ProducerTable> {
+fn decode_producers(snapshot: &[u8]) -> Option<ProducerTable> {
     if snapshot.is_empty() {
         Some(ProducerTable::default())
     } else {

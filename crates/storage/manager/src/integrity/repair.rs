@@ -70,9 +70,9 @@ impl LogReader {
         self.read_stored(view, block.bytes.start, &mut local)?;
         let spans = block.corruption(&local, &self.epochs());
         let mut bytes = local.clone();
-        let copied = spans
+        let copy_result = spans
             .into_iter()
-            .map(|span| fill(&mut bytes, span, source))
+            .map(|span| fill_span(&mut bytes, span, source))
             .fold(RepairResult::All, RepairResult::max);
         let is_intact = block.is_intact(&bytes);
         // The block is also written if it was intact as read, because that read may have come from the page
@@ -82,10 +82,10 @@ impl LogReader {
         }
         // If the block is still corrupt although every span was copied, the other replica has different
         // bytes.
-        Ok(match copied {
+        Ok(match copy_result {
             _ if is_intact => RepairResult::All,
             RepairResult::All => RepairResult::ContentDiffers,
-            copied => copied,
+            copy_result => copy_result,
         })
     }
 
@@ -100,10 +100,12 @@ impl LogReader {
         let path = self.segment_path(view.handle.base);
         file.write_all_at(bytes, block.bytes.start).map_err(StorageError::io("repair", &path))?;
         self.correct_file_time(view.handle.base);
-        // `watch` flags the sync in the lock file, so that the next startup distrusts the page cache if it
-        // fails.
-        let synced =
-            self.shared.sync_failure.watch(|| file.sync_data().map_err(StorageError::io("sync", &path)));
+        // `run_flagged_sync` flags the sync in the lock file, so that the next startup distrusts the page
+        // cache if it fails.
+        let synced = self
+            .shared
+            .sync_failure
+            .run_flagged_sync(|| file.sync_data().map_err(StorageError::io("sync", &path)));
         // After a failed sync, unsynced appends to this file may be lost.
         synced.inspect_err(|_| self.state.write().write_failed = true)?;
         self.record_corruption(view, block, bytes)
@@ -112,30 +114,32 @@ impl LogReader {
 
 /// Replaces a corrupt span of a block with batches from `source`. If no other replica has a batch, the local
 /// one is kept as long as its checksum is valid.
-fn fill(block: &mut [u8], (span, offsets): Span, source: &mut RepairSource<'_>) -> RepairResult {
-    let mut at = span.start;
-    let mut next = offsets.start;
-    let mut copied = RepairResult::All;
-    while at < span.end && next < offsets.end {
-        let fetched = source(next, span.end - at).unwrap_or_else(|| {
-            copied = RepairResult::NoCopy;
-            batches(&block[at..]).next().map_or_else(Bytes::new, |(_, local)| Bytes::copy_from_slice(local))
+fn fill_span(block: &mut [u8], (span, offsets): Span, source: &mut RepairSource<'_>) -> RepairResult {
+    let mut position = span.start;
+    let mut next_offset = offsets.start;
+    let mut copy_result = RepairResult::All;
+    while position < span.end && next_offset < offsets.end {
+        let fetched = source(next_offset, span.end - position).unwrap_or_else(|| {
+            copy_result = RepairResult::NoCopy;
+            batches(&block[position..])
+                .next()
+                .map_or_else(Bytes::new, |(_, local)| Bytes::copy_from_slice(local))
         });
         // Copy the valid batches that fit into the span. The outer loop ends if there are none.
-        let before = at;
+        let before = position;
         for (header, batch) in batches(&fetched).take_while(has_valid_crc) {
-            if at + batch.len() > span.end {
+            if position + batch.len() > span.end {
                 break;
             }
-            block[at..at + batch.len()].copy_from_slice(batch);
-            at += batch.len();
-            next = header.base_offset.saturating_add(i64::from(header.last_offset_delta) + 1);
+            block[position..position + batch.len()].copy_from_slice(batch);
+            position += batch.len();
+            next_offset = header.base_offset.saturating_add(i64::from(header.last_offset_delta) + 1);
         }
-        if at == before {
+        if position == before {
             break;
         }
     }
-    copied
+    copy_result
 }
 
 impl Log {
@@ -148,8 +152,10 @@ impl Log {
         let reader = &self.reader;
         let corruption = self.reader.corruption();
         let _files = reader.syncing.lock();
-        for view in
-            reader.views().iter().filter(|view| corruption.iter().any(|one| one.segment == view.handle.base))
+        for view in reader
+            .views()
+            .iter()
+            .filter(|view| corruption.iter().any(|range| range.segment == view.handle.base))
         {
             let path = reader.segment_path(view.handle.base);
             if path.exists() {

@@ -73,7 +73,7 @@ impl Log {
         let shared = &self.reader.shared;
         let config = loader.config();
         let (mut state, examined) =
-            examine(shared, &LogLocation::of(self.partition()), self.topic_id(), &config)?;
+            examine(shared, &LogLocation::current(self.partition()), self.topic_id(), &config)?;
         // The new log stays closed for now, which prevents checkpoints, because one that was written before
         // the gaps are filled would describe them as normal.
         state.closed.clone_from(&self.reader.state.read().closed);
@@ -148,13 +148,13 @@ impl Log {
         // The corruption may be a deleted segment file, which must exist for the rewrite.
         self.restore_files()?;
         let base = first.segment;
-        self.rewrite(base, |reader, mut offsets, new| {
+        self.rewrite_segment(base, |reader, mut offsets, replacement| {
             for (corruption, batches) in ranges.iter().zip(&gap_batches.batches) {
-                copy(reader, offsets.start..corruption.offsets.start, None, new)?;
-                batches.iter().try_for_each(|batch| add(batch, new))?;
+                copy_batches(reader, offsets.start..corruption.offsets.start, None, replacement)?;
+                batches.iter().try_for_each(|batch| add_batch(batch, replacement))?;
                 offsets.start = corruption.offsets.end;
             }
-            copy(reader, offsets, None, new)
+            copy_batches(reader, offsets, None, replacement)
         })?;
         // Drop the producer snapshots that cover this segment, so that the next startup rebuilds the producer
         // state from the changed log. They are kept while other segments are corrupt, because the calls for
@@ -183,9 +183,9 @@ impl Log {
             if from < self.log_end() { self.reader.segments().split_off(first) } else { Vec::new() };
         // Newest first, so that the epochs in the log still ascend if a crash interrupts the loop.
         for segment in segments.iter().rev().filter(|segment| segment.size > 0) {
-            self.rewrite(segment.base_offset, |reader, Range { start, end }, new| {
-                copy(reader, start..from, None, new)?;
-                copy(reader, new.next_offset().max(start)..end, Some(epoch), new)
+            self.rewrite_segment(segment.base_offset, |reader, Range { start, end }, replacement| {
+                copy_batches(reader, start..from, None, replacement)?;
+                copy_batches(reader, replacement.next_offset().max(start)..end, Some(epoch), replacement)
             })?;
         }
         let _one_at_a_time = self.reader.shared.checkpointing.lock();
@@ -199,7 +199,7 @@ impl Log {
     }
 
     /// Replaces the segment at `base` by a new one, to which `write` adds the batches for the given offsets.
-    fn rewrite(
+    fn rewrite_segment(
         &mut self,
         base: Offset,
         write: impl FnOnce(&Arc<LogReader>, Range<Offset>, &mut SegmentRewrite) -> Result<(), ReadError>,
@@ -211,9 +211,9 @@ impl Log {
         // A list with only the segment at `base`.
         let old = self.reader.sealed_segments(base + 1).split_off(self.reader.state.read().segment_of(base));
         let end = old.first().map_or(base, |old| old.end());
-        let mut new = SegmentRewrite::begin(&old, self.config.index_interval_bytes)?;
-        write(&self.reader, base.max(self.log_start())..end, &mut new)?;
-        let is_replaced = new.replace(&Unthrottled)?;
+        let mut replacement = SegmentRewrite::begin(&old, self.config.index_interval_bytes)?;
+        write(&self.reader, base.max(self.log_start())..end, &mut replacement)?;
+        let is_replaced = replacement.replace(&Unthrottled)?;
         if is_replaced {
             Ok(())
         } else {
@@ -222,21 +222,21 @@ impl Log {
     }
 }
 
-fn add(batch: &StampedBatch, to: &mut SegmentRewrite) -> Result<(), StorageError> {
-    to.add(&Unthrottled, |out| {
+fn add_batch(batch: &StampedBatch, replacement: &mut SegmentRewrite) -> Result<(), StorageError> {
+    replacement.add(&Unthrottled, |out| {
         out.extend_from_slice(&batch.to_bytes());
         Ok(Some(batch.header))
     })
 }
 
 /// Copies the batches that begin within `offsets`, with their own leader epochs or with `epoch`.
-fn copy(
-    from: &Arc<LogReader>,
+fn copy_batches(
+    reader: &Arc<LogReader>,
     offsets: Range<Offset>,
     epoch: Option<LeaderEpoch>,
-    to: &mut SegmentRewrite,
+    replacement: &mut SegmentRewrite,
 ) -> Result<(), ReadError> {
-    let mut batches = from.batches_from(offsets.start);
+    let mut batches = reader.batches_from(offsets.start);
     let mut next = offsets.start;
     while next < offsets.end {
         let batch = match batches.next() {
@@ -244,7 +244,7 @@ fn copy(
             // If compaction has removed the last offsets of this range, the read runs into the next corrupt
             // range, which is not an error here.
             Some(Err(ReadError::StorageError(StorageError::Segment { .. })))
-                if from
+                if reader
                     .corruption()
                     .iter()
                     .all(|corruption| !(offsets.start..offsets.end).contains(&corruption.offsets.start)) =>
@@ -255,9 +255,9 @@ fn copy(
             Some(Ok(_)) | None => break,
         };
         next = batch.header.next_offset();
-        add(
+        add_batch(
             &batch.stamp(batch.header.base_offset, epoch.unwrap_or(batch.header.partition_leader_epoch)),
-            to,
+            replacement,
         )?;
     }
     Ok(())

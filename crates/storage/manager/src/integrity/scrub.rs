@@ -61,14 +61,14 @@ impl LogReader {
     /// [`StorageError::Segment`] if a segment is corrupt and has no index; another [`StorageError`] if the
     /// disk fails.
     pub fn scrub(&self, from: Offset, buffer: &mut Vec<u8>) -> Result<Option<ScrubStep>, StorageError> {
-        self.retrying(|| {
+        self.retry_if_files_change(|| {
             let state = self.state.read();
             let from = from.max(state.log_start);
             let view = state.view(state.segment_of(from)).filter(|view| from < view.end);
             drop(state);
             let Some(view) = view else { return Ok(None) };
             let base = view.handle.base;
-            let start = self.start_for(&view, from)?.map_or(0, |(at, _)| at);
+            let start = self.indexed_batch_for(&view, from)?.map_or(0, |(at, _)| at);
             let step = if self.shared.background.step_bytes().is_some() { SHARED_STEP } else { STEP };
             let run: Vec<Block> =
                 self.with_index(&view, |index| index.blocks(base, start..start + step).collect())?;

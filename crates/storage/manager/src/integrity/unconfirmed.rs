@@ -44,7 +44,9 @@ impl LogReader {
         let strays =
             entries.filter(|it| names::is_stray_of(&it.file_name().to_string_lossy(), self.partition(), id));
         let mut dirs = [self.path()].into_iter().chain(strays.map(|entry| entry.path()));
-        dirs.find_map(|dir| read(&segment_with(&dir, offset)?, offset, max_bytes.min(MAX_BYTES)).ok()?)
+        dirs.find_map(|dir| {
+            read_from_segment(&segment_with(&dir, offset)?, offset, max_bytes.min(MAX_BYTES)).ok()?
+        })
     }
 }
 
@@ -53,7 +55,7 @@ fn segment_with(dir: &Path, offset: Offset) -> Option<PathBuf> {
     list_segments(dir).ok()?.into_iter().rfind(|file| file.base <= offset).map(|file| file.path)
 }
 
-fn read(path: &Path, offset: Offset, max_bytes: usize) -> io::Result<Option<Bytes>> {
+fn read_from_segment(path: &Path, offset: Offset, max_bytes: usize) -> io::Result<Option<Bytes>> {
     let file = File::open(path)?;
     let mut window = Vec::new();
     let mut scanner = Scanner::new(&file, file.metadata()?.len(), HEADER_WINDOW, &mut window);

@@ -65,14 +65,14 @@ impl Log {
         assert!(!batches.is_empty(), "an append needs a batch");
         self.check_order(batches)?;
         // Each iteration writes the batches that fit into one segment, and adds them to the result.
-        let mut left = batches;
-        let mut all: Option<AppendInfo> = None;
-        while !left.is_empty() {
-            let rolled = self.roll_if_due(&left[0])?;
-            let (group, later) = left.split_at(self.fitting(left));
+        let mut remaining = batches;
+        let mut appended: Option<AppendInfo> = None;
+        while !remaining.is_empty() {
+            let rolled = self.roll_if_due(&remaining[0])?;
+            let (group, later) = remaining.split_at(self.count_fitting_batches(remaining));
             let (position, bytes) = self.append_group(group, pin)?;
             let last_offset = group.last().map_or(NO_TIMESTAMP, |batch| batch.header.last_offset());
-            all = Some(match all {
+            appended = Some(match appended {
                 None => AppendInfo {
                     base_offset: group[0].header.base_offset,
                     last_offset,
@@ -80,11 +80,16 @@ impl Log {
                     bytes,
                     rolled,
                 },
-                Some(a) => AppendInfo { last_offset, bytes: a.bytes + bytes, rolled: a.rolled | rolled, ..a },
+                Some(earlier) => AppendInfo {
+                    last_offset,
+                    bytes: earlier.bytes + bytes,
+                    rolled: earlier.rolled | rolled,
+                    ..earlier
+                },
             });
-            left = later;
+            remaining = later;
         }
-        Ok(all.expect("there was a batch"))
+        Ok(appended.expect("there was a batch"))
     }
 
     fn check_order(&self, batches: &[StampedBatch]) -> Result<(), StorageError> {
@@ -104,7 +109,7 @@ impl Log {
     }
 
     /// Returns how many of `batches` fit into the active segment. It is at least one.
-    fn fitting(&self, batches: &[StampedBatch]) -> usize {
+    fn count_fitting_batches(&self, batches: &[StampedBatch]) -> usize {
         if batches.len() == 1 {
             return 1;
         }
@@ -114,7 +119,7 @@ impl Log {
         };
         let fits = batches.iter().take_while(|batch| {
             size += batch.size_in_bytes() as u64;
-            size <= u64::from(self.config.segment_bytes) && holds(base, batch)
+            size <= u64::from(self.config.segment_bytes) && segment_can_hold(base, batch)
         });
         fits.count().max(1)
     }
@@ -130,7 +135,7 @@ impl Log {
         let active = state.active();
         // The segment's age for `segment.ms`. As in Kafka, it is measured in record timestamps if the first
         // batch has one.
-        let waited = if active.first_timestamp == NO_TIMESTAMP {
+        let age_ms = if active.first_timestamp == NO_TIMESTAMP {
             self.reader.shared.clock.wall().0.saturating_sub(active.created)
         } else {
             batch.header.max_timestamp.saturating_sub(active.first_timestamp)
@@ -138,11 +143,12 @@ impl Log {
         // The number of entries that Kafka's time index would have, at 12 bytes each.
         let kafka_entries = active.size / u64::from(config.index_interval_bytes.max(1));
         let due = active.size + batch.size_in_bytes() as u64 > u64::from(config.segment_bytes)
-            || waited > config.segment_ms.saturating_sub(config.segment_jitter_ms)
+            || age_ms > config.segment_ms.saturating_sub(config.segment_jitter_ms)
             || kafka_entries > u64::from(config.segment_index_bytes / 12)
-            || !holds(active.base, batch);
+            || !segment_can_hold(active.base, batch);
         // The next segment begins at the log end, unless the gap up to `batch` is too large for a segment.
-        let base = if holds(state.log_end, batch) { state.log_end } else { batch.header.base_offset };
+        let base =
+            if segment_can_hold(state.log_end, batch) { state.log_end } else { batch.header.base_offset };
         drop(state);
         if due {
             self.seal_active(base)?;
@@ -157,7 +163,7 @@ impl Log {
             (Arc::clone(&state.active().handle), state.active().created)
         };
         let first = batch.header.base_offset;
-        if holds(handle.base, batch) {
+        if segment_can_hold(handle.base, batch) {
             return Ok(());
         }
         handle.close();
@@ -169,7 +175,7 @@ impl Log {
         let mut state = self.reader.state.write();
         // Begin at the log end if possible, because recovery would mistake a gap before the segment for lost
         // records.
-        let base = if holds(state.log_end, batch) { state.log_end } else { first };
+        let base = if segment_can_hold(state.log_end, batch) { state.log_end } else { first };
         *state.segments.last_mut().expect("a log has a segment") = Segment::new(base, created);
         Ok(())
     }
@@ -229,7 +235,7 @@ impl Log {
         }
         let began = shared.clock.monotonic();
         // Mark the bytes from `position` on as recently written, so that reads need not verify them.
-        drop(self.reader.recent(&handle, position, began));
+        drop(self.reader.recent_ranges(&handle, position, began));
         if let Err(source) = write_batches(&file, position, batches) {
             // Remove the partial write. After a later and shorter append, some of its bytes would otherwise
             // remain beyond the log end.
@@ -272,7 +278,7 @@ impl Log {
         let shared = &self.reader.shared;
         // `tail` is the in-memory cache of the newest batches. `None` means that these batches are too large
         // for it, and because it must have no gaps, the log's cached batches are then dropped.
-        let prepared = shared.tail.prepare(batches, bytes, pin);
+        let prepared = shared.tail_cache.prepare(batches, bytes, pin);
         let mut own_bytes = None;
         let log_end = {
             let mut state = self.reader.state.write();
@@ -291,8 +297,8 @@ impl Log {
         };
         if let Some(own_bytes) = own_bytes {
             // Evict without this log's lock, because evicting locks other logs.
-            shared.tail.record_added(&self.reader, log_end, own_bytes);
-            while let Some((log, up_to)) = shared.tail.evict() {
+            shared.tail_cache.record_added(&self.reader, log_end, own_bytes);
+            while let Some((log, up_to)) = shared.tail_cache.evict() {
                 log.evict_tail(up_to);
             }
         }
@@ -301,7 +307,7 @@ impl Log {
 }
 
 /// True if a segment that begins at `base` can hold the offsets of `batch`.
-fn holds(base: Offset, batch: &StampedBatch) -> bool {
+fn segment_can_hold(base: Offset, batch: &StampedBatch) -> bool {
     let header = &batch.header;
     header.base_offset >= base && index::relative(base, header.last_offset()).is_some()
 }

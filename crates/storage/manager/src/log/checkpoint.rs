@@ -90,7 +90,7 @@ pub(crate) struct SegmentRecord {
 }
 
 impl Checkpoint {
-    fn of(state: &LogState, topic_id: TopicId) -> Self {
+    fn from_state(state: &LogState, topic_id: TopicId) -> Self {
         let segments = state.segments.iter().map(|s| SegmentRecord {
             base: s.base,
             size: s.size,
@@ -120,7 +120,7 @@ impl Checkpoint {
     /// Returns the first offset that recovery must find in a segment file, considering only the segments from
     /// index `index` on. Skips segments that are empty, or that compaction was about to merge into an earlier
     /// one, because their files may be missing without any loss of records.
-    pub(crate) fn next_needed(&self, index: usize) -> Offset {
+    pub(crate) fn first_required_offset(&self, index: usize) -> Offset {
         let needed = self.segments.iter().skip(index).find(|segment| segment.size != UNVERIFIED);
         needed.map_or(self.log_end, |segment| segment.base.min(self.log_end))
     }
@@ -214,8 +214,8 @@ impl Checkpoint {
 
 /// The updates to apply to a log's in-memory state once its checkpoint is committed.
 pub(crate) struct PendingCheckpoint {
-    stored: StoredIndexPrefix,
-    snapshots: u32,
+    stored_index: StoredIndexPrefix,
+    snapshots_version: u32,
     sealed: Vec<(Arc<SegmentHandle>, Arc<Index>)>,
     checkpoint: Checkpoint,
 }
@@ -224,18 +224,18 @@ pub(crate) struct PendingCheckpoint {
 /// it has committed the changes and called [`mark_committed`].
 pub(crate) fn stage(reader: &LogReader, state: &LogState, changes: &mut Changes<'_>) -> PendingCheckpoint {
     let partition = reader.partition();
-    let mut checkpoint = Checkpoint::of(state, reader.topic_id());
-    let snapshots = &state.snapshots;
-    let fits = reader.shared.has_room_for_producers(snapshots.unstored_bytes());
-    if !fits {
+    let mut checkpoint = Checkpoint::from_state(state, reader.topic_id());
+    let snapshots_version = &state.snapshots;
+    let snapshots_fit = reader.shared.has_room_for_producers(snapshots_version.unstored_bytes());
+    if !snapshots_fit {
         // Without snapshots, the next startup rebuilds the producer state from the log.
         checkpoint.latest_snapshot = None;
         checkpoint.synced_snapshot = None;
     }
     changes.put(Family::Index, &names::checkpoint_key(partition), &checkpoint.to_bytes());
     stage_index(reader, state, changes);
-    if fits && snapshots.version != snapshots.stored_version {
-        for (slot, snapshot) in [(0, &snapshots.latest), (1, &snapshots.synced)] {
+    if snapshots_fit && snapshots_version.version != snapshots_version.stored_version {
+        for (slot, snapshot) in [(0, &snapshots_version.latest), (1, &snapshots_version.synced)] {
             let key = names::snapshot_key(partition, slot);
             match snapshot {
                 Some((_, bytes)) => changes.put(Family::Index, &key, bytes),
@@ -252,14 +252,15 @@ pub(crate) fn stage(reader: &LogReader, state: &LogState, changes: &mut Changes<
         }
     }
     let active = state.active();
-    let stored = StoredIndexPrefix {
+    let stored_index = StoredIndexPrefix {
         base: active.base,
         entries: state.index.len(),
         generation: state.index.generation(),
     };
     // The snapshot version that the index store will have after the commit.
-    let snapshots = if fits { snapshots.version } else { snapshots.stored_version };
-    PendingCheckpoint { stored, snapshots, sealed, checkpoint }
+    let snapshots_version =
+        if snapshots_fit { snapshots_version.version } else { snapshots_version.stored_version };
+    PendingCheckpoint { stored_index, snapshots_version, sealed, checkpoint }
 }
 
 /// Adds the chunks of the active segment's index that changed since the last checkpoint.
@@ -279,10 +280,10 @@ fn stage_index(reader: &LogReader, state: &LogState, changes: &mut Changes<'_>) 
         None => {
             // The stored chunks (key family `a`) cannot be extended, so replace them all. A log with one
             // segment has no sealed indexes (`s`) either.
-            let (from, to) = names::all_of(b'a', partition);
+            let (from, to) = names::key_range(b'a', partition);
             changes.delete_range(Family::Index, &from, &to);
             if state.segments.len() == 1 {
-                let (from, to) = names::all_of(b's', partition);
+                let (from, to) = names::key_range(b's', partition);
                 changes.delete_range(Family::Index, &from, &to);
             }
             0
@@ -302,8 +303,8 @@ fn stage_index(reader: &LogReader, state: &LogState, changes: &mut Changes<'_>) 
 pub(crate) fn mark_committed(reader: &LogReader, written: PendingCheckpoint) {
     {
         let mut state = reader.state.write();
-        state.stored_index = Some(written.stored);
-        state.snapshots.stored_version = written.snapshots;
+        state.stored_index = Some(written.stored_index);
+        state.snapshots.stored_version = written.snapshots_version;
     }
     for (handle, index) in written.sealed {
         reader.shared.keep_index(&index);
@@ -311,13 +312,17 @@ pub(crate) fn mark_committed(reader: &LogReader, written: PendingCheckpoint) {
     }
 }
 
-/// Writes one log's checkpoint now, and also its log start offset if `log_start` is true. The caller must
-/// hold the log directory's checkpoint lock.
+/// Writes one log's checkpoint now, and also its log start offset if `include_log_start` is true. The caller
+/// must hold the log directory's checkpoint lock.
 ///
 /// Because the store also contains the leader epochs, a failure to write `leader-epoch-checkpoint` only marks
 /// the log as dirty, and the next checkpoint retries the file.
-pub(crate) fn write_one(reader: &Arc<LogReader>, log_start: bool, synced: bool) -> Result<(), StorageError> {
-    store_one(reader, log_start, synced).inspect_err(|_| reader.mark_dirty())?;
+pub(crate) fn write_one(
+    reader: &Arc<LogReader>,
+    include_log_start: bool,
+    synced: bool,
+) -> Result<(), StorageError> {
+    store_one(reader, include_log_start, synced).inspect_err(|_| reader.mark_dirty())?;
     if write_epochs(reader).is_err() {
         reader.mark_dirty();
     }
@@ -325,16 +330,20 @@ pub(crate) fn write_one(reader: &Arc<LogReader>, log_start: bool, synced: bool) 
 }
 
 /// Same as [`write_one`], but does not write `leader-epoch-checkpoint`.
-pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Result<(), StorageError> {
+pub(crate) fn store_one(
+    reader: &LogReader,
+    include_log_start: bool,
+    synced: bool,
+) -> Result<(), StorageError> {
     let mut changes = reader.shared.store.changes();
     let pending = {
         let state = reader.state.read();
-        if log_start {
+        if include_log_start {
             // A tiered log also stores the producers before its log start. The callers that write such a log
             // start have made that snapshot the latest one.
             let at_start = if state.remote_start.is_some() { state.snapshots.latest.as_ref() } else { None };
             let producers = at_start.map(|(_, producers)| producers.clone()).unwrap_or_default();
-            LogStart::of(&state, producers).put(reader, &mut changes);
+            LogStart::from_state(&state, producers).put(reader, &mut changes);
         }
         stage(reader, &state, &mut changes)
     };
@@ -398,21 +407,21 @@ pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), StorageError> {
 /// Writes an empty producer snapshot in Kafka's format at the log start offset, so that a Kafka broker that
 /// takes over the directory rebuilds its producer state from the whole log. Without any snapshot, Kafka would
 /// assume that a cleanly closed log has no producers.
-pub(crate) fn leave_kafka_snapshot(reader: &LogReader) -> Result<(), StorageError> {
+pub(crate) fn ensure_kafka_snapshot(reader: &LogReader) -> Result<(), StorageError> {
     // A tiered log needs the real state at its local start instead, because transactions may have begun in
     // the remote records.
     if reader.state.read().remote_start.is_some() {
         let is_there = reader.path().join(names::kafka_snapshot(reader.log_start())).exists();
-        return if is_there { Ok(()) } else { reader.leave_remote_snapshot() };
+        return if is_there { Ok(()) } else { reader.write_kafka_snapshot_if_tiered() };
     }
     // No file is needed if the log is empty, or if no producer with an id has ever written to it.
-    let (start, none_ever) = {
+    let (start, has_no_producers) = {
         let state = reader.state.read();
         let none = state.snapshots.covers_log_end
             && state.snapshots.latest.as_ref().is_some_and(|(_, blob)| blob.is_empty());
         (state.log_start, none || state.log_end == state.log_start)
     };
-    if none_ever || partition_files::has_snapshot(&reader.path())? {
+    if has_no_producers || partition_files::has_snapshot(&reader.path())? {
         return Ok(());
     }
     LogStart { offset: start, ..LogStart::default() }.write_kafka_snapshot(reader)

@@ -33,7 +33,7 @@ pub struct DetachedSegments {
     pub deletion: DeletionStats,
     segments: Vec<OldSegment>,
     /// Kafka's index files and producer snapshots.
-    others: Vec<PathBuf>,
+    kafka_files: Vec<PathBuf>,
 }
 
 impl DetachedSegments {
@@ -45,17 +45,17 @@ impl DetachedSegments {
     /// [`StorageError`] if the disk fails.
     pub fn remove_files(&self, is_gradual: &dyn Fn() -> bool) -> Result<(), StorageError> {
         self.segments.iter().try_for_each(|segment| segment.remove(is_gradual))?;
-        self.others.iter().try_for_each(|path| remove_if_there(path))
+        self.kafka_files.iter().try_for_each(|path| remove_if_there(path))
     }
 
     /// Divides the files into one part per segment, so that the caller can do other work between the
     /// removals. The first part also has Kafka's small files. The parts have no [`deletion`](Self::deletion)
     /// numbers.
     pub fn by_segment(self) -> impl Iterator<Item = Self> {
-        let mut others = self.others;
+        let mut others = self.kafka_files;
         self.segments.into_iter().map(move |segment| Self {
             segments: vec![segment],
-            others: std::mem::take(&mut others),
+            kafka_files: std::mem::take(&mut others),
             ..Self::default()
         })
     }
@@ -139,31 +139,31 @@ impl LogReader {
         // value is known to be durable.
         let (start, tail_truncations) = {
             let state = self.state.read();
-            (state.log_start, state.tail_truncations)
+            (state.log_start, state.end_truncations)
         };
         self.shared.sync_store()?;
         // Segments are about to be deleted, so a tiered log needs a producer snapshot in Kafka's format at
         // its new start. An error is ignored if the log was removed meanwhile.
         if self.state.read().segment_of(start) > 0 && !self.is_removed() {
-            self.leave_remote_snapshot()
+            self.write_kafka_snapshot_if_tiered()
                 .or_else(|error| if self.is_removed() { Ok(()) } else { Err(error) })?;
         }
         let checkpointing = self.shared.checkpointing.lock();
         let _sync = self.syncing.lock();
-        if self.is_removed() || self.state.read().tail_truncations != tail_truncations {
+        if self.is_removed() || self.state.read().end_truncations != tail_truncations {
             return Ok(());
         }
         if self.state.read().remote_start.is_some() {
             // If the index store is lost, only `leader-epoch-checkpoint` shows that remote records exist. A
             // full disk must not prevent the deletion, so transient errors are ignored.
-            checkpoint::write_epochs(self).or_else(StorageError::unless_temporary)?;
+            checkpoint::write_epochs(self).or_else(StorageError::ignore_if_temporary)?;
         }
         let Some(last) = self.detach_oldest_segments(start, detached_segments)? else { return Ok(()) };
         drop(checkpointing);
         let dir = self.path();
         for path in self.shared.files.with_descriptor_retry(|| kafka_files(&dir, last))? {
             mark_deleted_if_exists(&path)?;
-            detached_segments.others.push(deleted_path(&path));
+            detached_segments.kafka_files.push(deleted_path(&path));
         }
         Ok(())
     }

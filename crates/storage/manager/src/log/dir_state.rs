@@ -61,7 +61,7 @@ pub(crate) struct DirState<L> {
     /// See [`DirOptions::verify_interval`](crate::DirOptions::verify_interval).
     pub(crate) verify_interval: std::time::Duration,
     pub(crate) files: FileCache,
-    pub(crate) tail: TailCache<L>,
+    pub(crate) tail_cache: TailCache<L>,
     pub(crate) read_ahead: Arc<ReadAheadBudget>,
     pub(crate) background: BackgroundThrottle,
     pub(crate) write_behind: WriteBehind,
@@ -70,7 +70,7 @@ pub(crate) struct DirState<L> {
     pub(crate) use_dontcache: AtomicBool,
     /// True while compaction writes with `O_DIRECT`. Set to false if the file system does not support the
     /// flag.
-    pub(crate) direct: AtomicBool,
+    pub(crate) use_direct_io: AtomicBool,
     /// Logs that changed since their last checkpoint.
     pub(crate) dirty: Mutex<Vec<Weak<L>>>,
     /// Held while a checkpoint is collected and committed, and by operations that would invalidate it.
@@ -89,7 +89,7 @@ pub(crate) struct DirState<L> {
     pub(crate) sealed_indexes: Mutex<VecDeque<Arc<Index>>>,
     /// True if the index store may have unsynced log starts, losses or deletions, from this process or from a
     /// killed one.
-    pub(crate) unsynced: Mutex<bool>,
+    pub(crate) store_unsynced: Mutex<bool>,
     pub(crate) deleter: Deleter,
     /// Counter that makes directory names unique.
     pub(crate) name_counter: AtomicU32,
@@ -166,7 +166,7 @@ impl<L> std::fmt::Debug for DirState<L> {
 
 impl<L> DirState<L> {
     /// Returns a number that makes the name of a directory unique.
-    pub(crate) fn unique(&self, topic_id: TopicId) -> u128 {
+    pub(crate) fn unique_dir_suffix(&self, topic_id: TopicId) -> u128 {
         let wall = u128::from(self.clock.wall().0.unsigned_abs());
         let counter = u128::from(self.name_counter.fetch_add(1, Ordering::Relaxed));
         topic_id.0.as_u128() ^ (wall << 32) ^ counter
@@ -197,13 +197,13 @@ impl<L> DirState<L> {
     /// Writes changes that [`sync_store`](Self::sync_store) will sync.
     pub(crate) fn commit_to_sync(&self, changes: Changes<'_>) -> Result<(), StorageError> {
         changes.commit()?;
-        *self.unsynced.lock() = true;
+        *self.store_unsynced.lock() = true;
         Ok(())
     }
 
     /// Syncs all log starts and deletions in the store. Does nothing if they are synced.
     pub(crate) fn sync_store(&self) -> Result<(), StorageError> {
-        let mut unsynced = self.unsynced.lock();
+        let mut unsynced = self.store_unsynced.lock();
         if *unsynced {
             self.store.sync()?;
             *unsynced = false;
@@ -222,7 +222,7 @@ impl<L> DirState<L> {
         }
         // The chunks of the active index, the sealed indexes, and the aborted transactions.
         for family in [b'a', b's', b'z'] {
-            let (from, to) = names::all_of(family, partition);
+            let (from, to) = names::key_range(family, partition);
             changes.delete_range(Family::Index, &from, &to);
         }
         changes

@@ -36,37 +36,43 @@ pub(crate) fn truncate_from_end(epochs: &mut Vec<(LeaderEpoch, Offset)>, end: Of
 
 /// Records a batch as the last one of its epoch, for [`remove_contradicted`]. Removes entries of the same or
 /// a later epoch, which the new entry makes redundant, so that the list has at most one entry per epoch.
-pub(crate) fn record_last_batch(last_of: &mut Vec<(LeaderEpoch, Offset)>, epoch: LeaderEpoch, base: Offset) {
+pub(crate) fn record_last_batch(
+    last_batch_of_epoch: &mut Vec<(LeaderEpoch, Offset)>,
+    epoch: LeaderEpoch,
+    base: Offset,
+) {
     if epoch < 0 {
         return;
     }
-    while last_of.last().is_some_and(|&(last, _)| last >= epoch) {
-        last_of.pop();
+    while last_batch_of_epoch.last().is_some_and(|&(last, _)| last >= epoch) {
+        last_batch_of_epoch.pop();
     }
-    last_of.push((epoch, base));
+    last_batch_of_epoch.push((epoch, base));
 }
 
 /// Removes epochs that the batches contradict: a batch of an older epoch lies at or after their start.
-/// `last_of` has the base offset of the last batch of each epoch.
+/// `last_batch_of_epoch` has the base offset of the last batch of each epoch.
 ///
 /// This happens if a leader wrote nothing in its epoch, the next leader then sent batches of an older epoch,
 /// and this process was killed before it saved the list.
 pub(crate) fn remove_contradicted(
     epochs: &mut Vec<(LeaderEpoch, Offset)>,
-    last_of: &[(LeaderEpoch, Offset)],
+    last_batch_of_epoch: &[(LeaderEpoch, Offset)],
 ) {
-    epochs.retain(|&(epoch, start)| !last_of.iter().any(|&(older, base)| older < epoch && base >= start));
+    epochs.retain(|&(epoch, start)| {
+        !last_batch_of_epoch.iter().any(|&(older, base)| older < epoch && base >= start)
+    });
 }
 
 /// Removes epochs that end at or before `start`. The epoch that contains `start` now begins there. Returns
 /// true if the list changed.
 pub(crate) fn truncate_from_start(epochs: &mut Vec<(LeaderEpoch, Offset)>, start: Offset) -> bool {
     let before = epochs.iter().take_while(|&&(_, s)| s <= start).count();
-    let Some(holder) = before.checked_sub(1) else { return false };
-    if epochs[holder].1 == start && holder == 0 {
+    let Some(containing) = before.checked_sub(1) else { return false };
+    if epochs[containing].1 == start && containing == 0 {
         return false;
     }
-    epochs.drain(..holder);
+    epochs.drain(..containing);
     epochs[0].1 = start;
     true
 }
@@ -91,23 +97,23 @@ mod tests {
 
     #[test]
     fn keeps_one_last_batch_per_epoch() {
-        let mut last_of = Vec::new();
+        let mut last_batch_of_epoch = Vec::new();
         for (base, epoch) in [(0, 1), (5, 1), (9, 4), (12, 2), (13, -1), (14, 3), (20, 2)] {
-            record_last_batch(&mut last_of, epoch, base);
+            record_last_batch(&mut last_batch_of_epoch, epoch, base);
         }
-        assert_eq!(last_of, [(1, 5), (2, 20)]);
+        assert_eq!(last_batch_of_epoch, [(1, 5), (2, 20)]);
         for base in 0..1000 {
-            record_last_batch(&mut last_of, (base % 2) as i32, 100 + base);
+            record_last_batch(&mut last_batch_of_epoch, (base % 2) as i32, 100 + base);
         }
-        assert_eq!(last_of.len(), 2);
+        assert_eq!(last_batch_of_epoch.len(), 2);
     }
 
     #[test]
     fn removes_epochs_that_batches_contradict() {
         let known = [(0, 0), (2, 10), (3, 13), (5, 16)];
-        let after = |last_of: &[(i32, Offset)]| {
+        let after = |last_batch_of_epoch: &[(i32, Offset)]| {
             let mut epochs = known.to_vec();
-            remove_contradicted(&mut epochs, last_of);
+            remove_contradicted(&mut epochs, last_batch_of_epoch);
             epochs
         };
         assert_eq!(after(&[]), known);

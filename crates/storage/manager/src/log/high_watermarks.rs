@@ -53,7 +53,7 @@ impl SharedDir {
             Err(error) if error.is_disk_full() => {
                 remove_if_there(&self.path.join(names::HIGH_WATERMARKS))?;
                 self.files.with_descriptor_retry(|| text::sync_path(&self.path))?;
-                self.write_high_watermarks().or_else(StorageError::unless_temporary)
+                self.write_high_watermarks().or_else(StorageError::ignore_if_temporary)
             }
             written => written,
         }

@@ -85,7 +85,7 @@ impl RemoteStart {
 
 impl LogStart {
     /// Returns the entry that describes `state`.
-    pub(crate) fn of(state: &LogState, producers: Bytes) -> Self {
+    pub(crate) fn from_state(state: &LogState, producers: Bytes) -> Self {
         let remote =
             state.remote_start.and_then(|start| RemoteStart::between(start, state.log_start, &state.epochs));
         Self { offset: state.log_start, remote, producers }
@@ -101,8 +101,8 @@ impl LogStart {
         let value = store.get(Family::Index, &names::log_start_key(partition))?.unwrap_or_default();
         let mut reader = Reader(&value);
         let id = reader.bytes(16);
-        let meant = topic_id == TopicId::ZERO || id == Some(topic_id.0.as_bytes().as_slice());
-        Ok(if meant { Self::decode(reader) } else { None })
+        let is_same_topic = topic_id == TopicId::ZERO || id == Some(topic_id.0.as_bytes().as_slice());
+        Ok(if is_same_topic { Self::decode(reader) } else { None })
     }
 
     fn decode(mut reader: Reader<'_>) -> Option<Self> {
@@ -137,7 +137,7 @@ impl LogStart {
             // The disk is too full for the whole snapshot, but moving the log start must still work, because
             // it frees space. Store only the producers with open transactions, whose records remain readable
             // in remote storage. After a restart, the others are treated as new producers (KIP-360).
-            let mut in_transactions = self.table();
+            let mut in_transactions = self.producer_table();
             // These arguments make every producer without an open transaction count as expired.
             in_transactions.expire(Millis(i64::MAX), i64::MIN);
             value.extend_from_slice(&in_transactions.snapshot());
@@ -152,7 +152,7 @@ impl LogStart {
         reader.shared.commit_to_sync(changes)
     }
 
-    fn table(&self) -> ProducerTable {
+    fn producer_table(&self) -> ProducerTable {
         ProducerTable::from_snapshot(&self.producers).unwrap_or_default()
     }
 
@@ -162,11 +162,10 @@ impl LogStart {
     pub(crate) fn write_kafka_snapshot(&self, reader: &LogReader) -> Result<(), StorageError> {
         let path = reader.path().join(names::kafka_snapshot(self.offset));
         // The file is only synced for a log with remote records.
-        let is_needed = self.remote.is_some();
-        reader
-            .shared
-            .files
-            .with_descriptor_retry(|| text::replace(&path, &self.table().kafka_snapshot(), is_needed))
+        let must_sync = self.remote.is_some();
+        reader.shared.files.with_descriptor_retry(|| {
+            text::replace(&path, &self.producer_table().kafka_snapshot(), must_sync)
+        })
     }
 
     /// Applies the remote prefix of this entry to `state`, and drops the leader epochs before the first
@@ -218,12 +217,14 @@ impl LogReader {
     /// Writes a producer snapshot in Kafka's format at the log start, if the log has remote records. A full
     /// disk is not an error, because the snapshot is written again at the next deletion of segments or at a
     /// clean shutdown.
-    pub(crate) fn leave_remote_snapshot(&self) -> Result<(), StorageError> {
+    pub(crate) fn write_kafka_snapshot_if_tiered(&self) -> Result<(), StorageError> {
         if self.state.read().remote_start.is_none() {
             return Ok(());
         }
         let start = self.stored_start()?;
-        start.map_or(Ok(()), |start| start.write_kafka_snapshot(self)).or_else(StorageError::unless_temporary)
+        start
+            .map_or(Ok(()), |start| start.write_kafka_snapshot(self))
+            .or_else(StorageError::ignore_if_temporary)
     }
 
     /// Returns the stored snapshot of the producers before the log start. `None` if there is none.

@@ -48,17 +48,17 @@ impl Log {
     /// [`StorageError::OutOfOrder`] if `offset` is beyond the log end; another [`StorageError`] if the store
     /// fails.
     pub fn advance_log_start(&mut self, offset: Offset, producers: &[u8]) -> Result<(), StorageError> {
-        let local = self.log_start();
-        if offset <= self.remote_start().unwrap_or(local) {
+        let local_start = self.log_start();
+        if offset <= self.remote_start().unwrap_or(local_start) {
             return Ok(());
         }
         // If only remote records are deleted, the local log start does not move, and keeps its snapshot.
-        let producers = match offset < local {
+        let producers = match offset < local_start {
             true => self.reader.producers_at_start()?.unwrap_or_default(),
             false => Bytes::copy_from_slice(producers),
         };
-        let remote = RemoteStart::between(offset, local, &self.reader.state.read().epochs);
-        self.set_start(&LogStart { offset: offset.max(local), remote, producers })
+        let remote = RemoteStart::between(offset, local_start, &self.reader.state.read().epochs);
+        self.set_start(&LogStart { offset: offset.max(local_start), remote, producers })
     }
 
     /// Moves the log start to `offset` as [`advance_log_start`](Self::advance_log_start) does, but keeps the
@@ -67,11 +67,11 @@ impl Log {
     /// # Errors
     /// As for [`advance_log_start`](Self::advance_log_start).
     pub fn offload(&mut self, offset: Offset, producers: Bytes) -> Result<(), StorageError> {
-        let local = self.log_start();
-        if offset <= local {
+        let local_start = self.log_start();
+        if offset <= local_start {
             return Ok(());
         }
-        let remote = RemoteStart::between(self.remote_start().unwrap_or(local), offset, &self.epochs());
+        let remote = RemoteStart::between(self.remote_start().unwrap_or(local_start), offset, &self.epochs());
         self.set_start(&LogStart { offset, remote, producers })
     }
 
@@ -96,7 +96,7 @@ impl Log {
             Some(entry) => self
                 .set_start(&entry)
                 .and_then(|()| self.reader.shared.sync_store())
-                .and_then(|()| self.reader.leave_remote_snapshot()),
+                .and_then(|()| self.reader.write_kafka_snapshot_if_tiered()),
             None => Ok(()),
         })
     }
@@ -140,7 +140,7 @@ impl Log {
         // Write the log start together with the checkpoint, and sync both.
         checkpoint::write_one(&self.reader, true, true)?;
         drop(checkpointing);
-        self.reader.leave_remote_snapshot()
+        self.reader.write_kafka_snapshot_if_tiered()
     }
 
     /// Removes all batches and restarts the log at the end of the remote prefix `prefix`. After a crash, the
@@ -150,7 +150,7 @@ impl Log {
     /// Same as [`Log::truncate_to`].
     pub fn start_from(&mut self, prefix: &RemotePrefix) -> Result<(), StorageError> {
         self.truncate_fully(&start_after(prefix))?;
-        self.reader.leave_remote_snapshot()
+        self.reader.write_kafka_snapshot_if_tiered()
     }
 }
 

@@ -34,7 +34,7 @@ use crate::{
 
 impl CheckpointOffsets {
     /// Returns the offsets that Kafka's checkpoint files should list for a log.
-    fn of(reader: &LogReader) -> Self {
+    fn from_log(reader: &LogReader) -> Self {
         let state = reader.state.read();
         if state.closed.is_some() {
             // Recovery found that synced records are missing, so it left the files unopened, and `state` is
@@ -45,7 +45,7 @@ impl CheckpointOffsets {
                 &reader.shared.kafka_checkpoints;
             let [recovery_point, log_start, high_watermark, cleaned] =
                 [recovery_points, log_starts, high_watermarks, cleaned]
-                    .map(|of| of.get(reader.partition()).copied());
+                    .map(|offsets| offsets.get(reader.partition()).copied());
             return Self {
                 recovery_point: recovery_point.unwrap_or(0),
                 log_start,
@@ -85,7 +85,8 @@ impl SharedDir {
 
     /// Records that a log was closed. Its offsets are kept for Kafka's checkpoint files.
     pub(crate) fn unregister(&self, reader: &LogReader) {
-        let registered = RegisteredLog { reader: Weak::new(), closed: Some(CheckpointOffsets::of(reader)) };
+        let registered =
+            RegisteredLog { reader: Weak::new(), closed: Some(CheckpointOffsets::from_log(reader)) };
         self.logs.lock().insert(reader.partition().clone(), registered);
     }
 
@@ -123,7 +124,7 @@ impl SharedDir {
     /// a new log usually costs only two lookups.
     pub(crate) fn forget_previous(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         // Hold the lock until the sync is done, so that no other new log gets records before the sync.
-        let mut unsynced = self.unsynced.lock();
+        let mut unsynced = self.store_unsynced.lock();
         if *unsynced || self.has_entries(partition)? {
             self.deletions_for(partition).commit_synced()?;
             *unsynced = false;
@@ -162,7 +163,7 @@ impl SharedDir {
     pub(crate) fn lines(&self) -> Vec<(TopicPartition, CheckpointOffsets)> {
         let logs = self.logs.lock();
         let offsets_of = |registered: &RegisteredLog<LogReader>| match registered.reader.upgrade() {
-            Some(reader) => Some(CheckpointOffsets::of(&reader)),
+            Some(reader) => Some(CheckpointOffsets::from_log(&reader)),
             None => registered.closed,
         };
         let to_entry =

@@ -212,7 +212,7 @@ pub(crate) struct LogState {
     pub(crate) file_generation: u32,
     /// Counts truncations at the end of the log. A compaction that began before such a truncation is
     /// discarded.
-    pub(crate) tail_truncations: u32,
+    pub(crate) end_truncations: u32,
     pub(crate) snapshots: ProducerSnapshots,
     /// `None` if the index chunks in the store cannot be reused.
     pub(crate) stored_index: Option<StoredIndexPrefix>,
@@ -256,7 +256,7 @@ impl LogState {
             unsynced_bytes: 0,
             dir_unsynced: true,
             file_generation: 0,
-            tail_truncations: 0,
+            end_truncations: 0,
             snapshots: ProducerSnapshots::empty_at(offset),
             stored_index: None,
             write_failed: false,

@@ -84,8 +84,8 @@ impl LogReader {
     #[must_use]
     pub fn is_sync_due(&self, bytes: u64) -> bool {
         let state = self.state.read();
-        let is_behind = state.recovery_point < state.active().base || state.unsynced_bytes >= bytes;
-        is_behind && state.recovery_point < state.log_end
+        let has_enough_unsynced = state.recovery_point < state.active().base || state.unsynced_bytes >= bytes;
+        has_enough_unsynced && state.recovery_point < state.log_end
     }
 
     /// Syncs the segment files, and then the directory entries if `sync_dir_entries` is true.
@@ -95,9 +95,9 @@ impl LogReader {
         files: &[Arc<File>],
         sync_dir_entries: bool,
     ) -> Result<(), StorageError> {
-        // `watch` flags the sync in the lock file, so that the next startup distrusts the page cache if it
-        // fails.
-        self.shared.sync_failure.watch(|| {
+        // `run_flagged_sync` flags the sync in the lock file, so that the next startup distrusts the page
+        // cache if it fails.
+        self.shared.sync_failure.run_flagged_sync(|| {
             handles.iter().zip(files).try_for_each(|(handle, file)| {
                 rustix::fs::fdatasync(&**file)
                     .map_err(|e| StorageError::os("sync", self.segment_path(handle.base))(e))

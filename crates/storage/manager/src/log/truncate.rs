@@ -70,17 +70,19 @@ impl Log {
         // Open the files before the state changes. If file descriptors ran out later, the truncation could be
         // neither completed nor reverted.
         let (file, stale_files) = self.prepare_truncation(&point, offset)?;
-        self.lower_cleaned(offset)?;
+        self.lower_cleaner_offset(offset)?;
         let kept = point.segment + 1;
         let position = point.position;
         // `false`: this is not a full truncation.
-        let old = self.change_state(checkpointing, false, |old| state_after(old, point, offset))?;
+        let old_state = self.change_state(checkpointing, false, |old_state| {
+            state_after_truncation(old_state, point, offset)
+        })?;
         self.change_files(|| {
-            self.remove_segments(&old.segments[kept..], false)?;
+            self.remove_segments(&old_state.segments[kept..], false)?;
             if let Some(file) = &file {
                 file.set_len(position)
                     .map_err(StorageError::io("truncate a segment of", self.reader.path()))?;
-                self.reader.correct_file_time(old.segments[kept - 1].base);
+                self.reader.correct_file_time(old_state.segments[kept - 1].base);
             }
             partition_files::remove_all(stale_files)?;
             self.sync_truncation(file.as_deref())
@@ -93,12 +95,12 @@ impl Log {
     fn sync_truncation(&self, file: Option<&File>) -> Result<(), StorageError> {
         if let Some(file) = file {
             let sync = || file.sync_data().map_err(StorageError::io("sync a segment of", self.reader.path()));
-            // `watch` flags the sync in the lock file, so that the next startup distrusts the page cache if
-            // it fails.
-            self.reader.shared.sync_failure.watch(sync)?;
+            // `run_flagged_sync` flags the sync in the lock file, so that the next startup distrusts the page
+            // cache if it fails.
+            self.reader.shared.sync_failure.run_flagged_sync(sync)?;
         }
         // After a transient error, the directory stays marked as unsynced, and a later sync covers it.
-        self.reader.sync_dir().or_else(StorageError::unless_temporary)
+        self.reader.sync_dir().or_else(StorageError::ignore_if_temporary)
     }
 
     /// Opens the file to truncate, if it exists, and lists the Kafka files to remove. Both steps need file
@@ -133,16 +135,17 @@ impl Log {
         let _sync = self.reader.syncing.lock();
         // No segment remains, so `Offset::MIN` selects all of Kafka's index files.
         let stale_files = self.list_stale_kafka_files(Some(Offset::MIN), offset)?;
-        self.lower_cleaned(offset)?;
+        self.lower_cleaner_offset(offset)?;
         // Have `leader-epoch-checkpoint` written. If that file is missing when the index store is lost,
         // recovery expects the log to begin at 0.
-        let mut new = LogState { epochs_changed: true, ..LogState::empty(offset, shared.clock.wall().0) };
-        new.snapshots.latest = Some((offset, start.producers.clone()));
-        start.apply_remote(&mut new);
+        let mut new_state =
+            LogState { epochs_changed: true, ..LogState::empty(offset, shared.clock.wall().0) };
+        new_state.snapshots.latest = Some((offset, start.producers.clone()));
+        start.apply_remote(&mut new_state);
         // `true`: this is a full truncation.
-        let old = self.change_state(checkpointing, true, |_| new)?;
+        let old_state = self.change_state(checkpointing, true, |_| new_state)?;
         self.change_files(|| {
-            self.remove_segments(&old.segments, true)?;
+            self.remove_segments(&old_state.segments, true)?;
             partition_files::remove_all(stale_files)?;
             self.sync_truncation(None)?;
             if offset == 0 {
@@ -151,16 +154,16 @@ impl Log {
             // Create an empty file (`true`), which shows where the log begins even if the index store is
             // lost.
             let handle = Arc::clone(&self.reader.state.read().active().handle);
-            let made = shared.files.get(&handle, true, || self.reader.segment_path(offset));
+            let created = shared.files.get(&handle, true, || self.reader.segment_path(offset));
             // A transient error is ignored, because the index store has the log start too, and the first
             // append creates the file.
-            made.map(drop).or_else(StorageError::unless_temporary)
+            created.map(drop).or_else(StorageError::ignore_if_temporary)
         })
     }
 
     /// Lowers the offset up to which the log counts as cleaned before a truncation to `offset`, because new
     /// records that have not been cleaned may reuse the later offsets.
-    fn lower_cleaned(&self, offset: Offset) -> Result<(), StorageError> {
+    fn lower_cleaner_offset(&self, offset: Offset) -> Result<(), StorageError> {
         let cleaned = &self.reader.cleaned;
         let before = cleaned.fetch_min(offset, Ordering::Relaxed);
         if before > offset {
@@ -185,20 +188,20 @@ impl Log {
         is_full_truncation: bool,
         truncate: impl FnOnce(&mut LogState) -> LogState,
     ) -> Result<LogState, StorageError> {
-        let (old, must_store_log_start, must_sync) = {
+        let (old_state, must_store_log_start, must_sync) = {
             let mut state = self.reader.state.write();
-            let mut new = truncate(&mut state);
-            new.file_generation = state.file_generation.wrapping_add(1);
-            new.tail_truncations = state.tail_truncations.wrapping_add(1);
+            let mut new_state = truncate(&mut state);
+            new_state.file_generation = state.file_generation.wrapping_add(1);
+            new_state.end_truncations = state.end_truncations.wrapping_add(1);
             // A lowered log start must be synced, because after a power failure, the old log start could be
             // beyond the log end, which would empty the log.
-            let must_store_log_start = is_full_truncation || new.log_start < state.log_start;
-            let must_sync = must_store_log_start || state.recovery_point > new.log_end;
-            (std::mem::replace(&mut *state, new), must_store_log_start, must_sync)
+            let must_store_log_start = is_full_truncation || new_state.log_start < state.log_start;
+            let must_sync = must_store_log_start || state.recovery_point > new_state.log_end;
+            (std::mem::replace(&mut *state, new_state), must_store_log_start, must_sync)
         };
         // Write without a sync (`false`), which follows below once the lock is released.
         if let Err(error) = checkpoint::store_one(&self.reader, must_store_log_start, false) {
-            self.restore_state(old, &error);
+            self.restore_state(old_state, &error);
             return Err(error);
         }
         drop(checkpointing);
@@ -213,22 +216,22 @@ impl Log {
         if checkpoint::write_epochs(&self.reader).is_err() {
             self.reader.mark_dirty();
         }
-        Ok(old)
+        Ok(old_state)
     }
 
-    /// Reverts to the `old` state if the disk was too full to store the new one. After any other error, the
-    /// log accepts no more writes.
-    fn restore_state(&self, mut old: LogState, error: &StorageError) {
+    /// Reverts to the `old_state` state if the disk was too full to store the new one. After any other error,
+    /// the log accepts no more writes.
+    fn restore_state(&self, mut old_state: LogState, error: &StorageError) {
         self.reader.mark_dirty();
         let mut state = self.reader.state.write();
         if error.is_disk_full() {
-            old.file_generation = state.file_generation.wrapping_add(1);
-            old.tail_truncations = state.tail_truncations;
+            old_state.file_generation = state.file_generation.wrapping_add(1);
+            old_state.end_truncations = state.end_truncations;
             // The store may have a part of the new state, so the next checkpoint writes everything again.
-            old.stored_index = None;
-            old.tail.clear();
-            old.snapshots.version = old.snapshots.version.wrapping_add(1);
-            *state = old;
+            old_state.stored_index = None;
+            old_state.tail.clear();
+            old_state.snapshots.version = old_state.snapshots.version.wrapping_add(1);
+            *state = old_state;
         } else {
             state.write_failed = true;
         }
@@ -286,16 +289,16 @@ impl Log {
     }
 }
 
-/// Returns the state after a truncation to `offset`. Takes the cached batches out of `old`.
-fn state_after(old: &mut LogState, point: TruncationPoint, offset: Offset) -> LogState {
-    let mut segments = old.segments[..=point.segment].to_vec();
+/// Returns the state after a truncation to `offset`. Takes the cached batches out of `old_state`.
+fn state_after_truncation(old_state: &mut LogState, point: TruncationPoint, offset: Offset) -> LogState {
+    let mut segments = old_state.segments[..=point.segment].to_vec();
     let active = segments.last_mut().expect("a log has a segment");
     active.size = point.position;
     active.max_timestamp = point.max_timestamp;
     if point.position == 0 {
         active.first_timestamp = NO_TIMESTAMP;
     }
-    let mut tail = std::mem::take(&mut old.tail);
+    let mut tail = std::mem::take(&mut old_state.tail);
     while tail.back().is_some_and(|batch| batch.next > offset) {
         tail.pop_back();
     }
@@ -303,34 +306,34 @@ fn state_after(old: &mut LogState, point: TruncationPoint, offset: Offset) -> Lo
     if tail.back().is_some_and(|batch| batch.next != offset) {
         tail.clear();
     }
-    let mut epochs = old.epochs.clone();
-    let mut snapshots = old.snapshots.clone();
+    let mut epochs = old_state.epochs.clone();
+    let mut snapshots = old_state.snapshots.clone();
     let epochs_changed = epochs::truncate_from_end(&mut epochs, offset);
     snapshots.truncate(offset);
     LogState {
-        log_start: old.log_start.min(offset),
-        remote_start: if old.log_start <= offset { old.remote_start } else { None },
+        log_start: old_state.log_start.min(offset),
+        remote_start: if old_state.log_start <= offset { old_state.remote_start } else { None },
         log_end: offset,
         segments,
         index: point.index,
         tail,
         epochs,
-        epochs_changed: epochs_changed || old.epochs_changed,
-        recovery_point: old.recovery_point.min(offset),
-        unsynced_bytes: old.unsynced_bytes,
-        dir_unsynced: old.dir_unsynced,
-        file_generation: old.file_generation,
-        tail_truncations: old.tail_truncations,
+        epochs_changed: epochs_changed || old_state.epochs_changed,
+        recovery_point: old_state.recovery_point.min(offset),
+        unsynced_bytes: old_state.unsynced_bytes,
+        dir_unsynced: old_state.dir_unsynced,
+        file_generation: old_state.file_generation,
+        end_truncations: old_state.end_truncations,
         snapshots,
         stored_index: None,
         write_failed: false,
-        corruption: old
+        corruption: old_state
             .corruption
             .iter()
             .filter(|corruption| corruption.offsets.end <= offset)
             .cloned()
             .collect(),
-        aborted_end: old.aborted_end.min(offset),
+        aborted_end: old_state.aborted_end.min(offset),
         closed: None,
     }
 }

@@ -37,7 +37,7 @@ impl LogDir {
         loader: Box<dyn PartitionLoader>,
     ) -> Result<LoadReport, StorageError> {
         if self.shared.path.join(partition.to_string()).is_dir() {
-            load::load_one(&self.shared, &LogLocation::of(partition), loader, topic_id)
+            load::load_one(&self.shared, &LogLocation::current(partition), loader, topic_id)
         } else {
             let config = loader.config();
             loader.done(self.create_log(partition, topic_id, config)?);
@@ -64,7 +64,7 @@ impl LogDir {
                     return Err(StorageError::Exists { path });
                 }
                 // `None` means that the directory is left over from an interrupted creation.
-                if load::read_topic_id(&self.shared, &LogLocation::of(partition))?.is_some() {
+                if load::read_topic_id(&self.shared, &LogLocation::current(partition))?.is_some() {
                     return Err(StorageError::Exists { path });
                 }
                 partition_files::clear(&path)?;
@@ -90,7 +90,7 @@ impl LogDir {
         if self.shared.is_open(partition) || current_dir.exists() {
             return Err(StorageError::Exists { path: current_dir });
         }
-        let future = names::future(partition, self.shared.unique(topic_id));
+        let future = names::future(partition, self.shared.unique_dir_suffix(topic_id));
         let path = self.shared.path.join(&future);
         fs::create_dir(&path).map_err(StorageError::io("create", &path))?;
         self.begin_log(&path, partition, topic_id, config, Some(future))
@@ -179,7 +179,7 @@ impl LogDir {
         let _sync = reader.syncing.lock();
         let name = names::retired_dir(
             reader.partition(),
-            self.shared.unique(reader.topic_id()),
+            self.shared.unique_dir_suffix(reader.topic_id()),
             RetiredDirKind::Delete,
         );
         let from = reader.path();
@@ -234,8 +234,11 @@ impl LogDir {
         let partition = reader.partition();
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
-        let to =
-            self.shared.path.join(names::retired_dir(partition, self.shared.unique(reader.topic_id()), why));
+        let to = self.shared.path.join(names::retired_dir(
+            partition,
+            self.shared.unique_dir_suffix(reader.topic_id()),
+            why,
+        ));
         let from = reader.path();
         // Mark the log before the rename, because other threads may open its files by name.
         reader.set_removed(true);

@@ -90,7 +90,7 @@ impl LogDir {
         let name = TopicPartition::new("refilled", old.id.partition);
         let to = self.path().join(names::retired_dir(
             &name,
-            self.shared.unique(old.id.topic),
+            self.shared.unique_dir_suffix(old.id.topic),
             RetiredDirKind::Delete,
         ));
         fs::rename(&old.path, &to).map_err(StorageError::io("rename", &old.path))?;
@@ -105,7 +105,7 @@ impl Log {
         let shared = &self.reader.shared;
         let path = shared.path.join(names::retired_dir(
             self.partition(),
-            shared.unique(self.topic_id()),
+            shared.unique_dir_suffix(self.topic_id()),
             RetiredDirKind::Stray,
         ));
         fs::create_dir(&path).map_err(StorageError::io("create", &path))?;

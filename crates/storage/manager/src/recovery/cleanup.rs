@@ -70,7 +70,7 @@ impl Cleanup {
             // Also create `leader-epoch-checkpoint`, without a sync. If that file is missing when the index
             // store is lost, recovery expects the log to begin at 0.
             text::replace(&reader.path().join(names::EPOCHS), text::epochs_text(&[]).as_bytes(), false)
-                .or_else(StorageError::unless_temporary)?;
+                .or_else(StorageError::ignore_if_temporary)?;
         }
         Ok(())
     }

@@ -61,7 +61,7 @@ pub(crate) struct LogLocation {
 
 impl LogLocation {
     /// Returns the location of the partition's current log, as opposed to a future log.
-    pub(crate) fn of(partition: &TopicPartition) -> Self {
+    pub(crate) fn current(partition: &TopicPartition) -> Self {
         Self { partition: partition.clone(), future: None }
     }
 
@@ -117,7 +117,8 @@ impl ExaminedLog {
 
 /// Returns a text such as `10 to 19, 40 to 49`.
 pub(crate) fn format_ranges<'a>(offsets: impl IntoIterator<Item = &'a Range<Offset>>) -> String {
-    let ranges: Vec<_> = offsets.into_iter().map(|one| format!("{} to {}", one.start, one.end - 1)).collect();
+    let ranges: Vec<_> =
+        offsets.into_iter().map(|range| format!("{} to {}", range.start, range.end - 1)).collect();
     ranges.join(", ")
 }
 
@@ -142,16 +143,16 @@ pub(crate) fn examine(
     // A log that has lost its topic id cannot use the checkpoint, but it must still contain the records that
     // the checkpoint lists as synced.
     let checkpoint_without_id = if topic_id.is_zero() { parsed.clone() } else { None };
-    let mut checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
+    let mut checkpoint = parsed.filter(|parsed| is_checkpoint_valid(parsed, topic_id, &listing));
     let start_entry = LogStart::read(&shared.store, partition, topic_id)?;
     let mut cleanup = Cleanup::default();
     let mut restored_end = 0;
     if let Some(known) = &mut checkpoint {
         let first = known.segments[0].base;
-        let deleted = start_entry.as_ref().map(|start_entry| start_entry.offset);
+        let deleted_before = start_entry.as_ref().map(|start_entry| start_entry.offset);
         restored_segments::adopt_or_discard(
             (partition, &dir, shared.last_shutdown),
-            deleted,
+            deleted_before,
             known,
             &mut listing,
             &mut cleanup,
@@ -220,7 +221,7 @@ pub(crate) fn repair_topic_id(
         "{} is corrupt and is being rewritten with the topic id {id}. Check the disk",
         path.display()
     );
-    text::replace(&path, expected.as_bytes(), true).or_else(StorageError::unless_temporary)?;
+    text::replace(&path, expected.as_bytes(), true).or_else(StorageError::ignore_if_temporary)?;
     Ok(Some(id))
 }
 
@@ -239,7 +240,7 @@ pub(crate) fn stored_checkpoint(
 
 /// False if the whole checkpoint must be ignored, because it belongs to another topic of the same name or
 /// Kafka has written to the log since.
-fn is_valid(checkpoint: &Checkpoint, topic_id: TopicId, listing: &Listing) -> bool {
+fn is_checkpoint_valid(checkpoint: &Checkpoint, topic_id: TopicId, listing: &Listing) -> bool {
     // An `.index` file for the active segment means that Kafka has written to the log since the checkpoint.
     let active = checkpoint.segments.last().map_or(0, |segment| segment.base);
     checkpoint.topic_id == topic_id && listing.newest_kafka_index.is_none_or(|base| base < active)
@@ -255,7 +256,7 @@ fn expected_by_checkpoint(
     // Raft detects gaps in the metadata log itself, and a snapshot may replace its oldest segments.
     let first = match &*partition.topic == METADATA_TOPIC {
         true => listing.segments.first().map_or(0, |&(base, _)| base),
-        false => checkpoint.next_needed(0),
+        false => checkpoint.first_required_offset(0),
     };
     ExpectedLog { start: start.max(first), synced: checkpoint.recovery_point, gaps: GapPolicy::Known }
 }
@@ -272,7 +273,7 @@ fn expected_by_kafka_checkpoints(
 ) -> Result<ExpectedLog, StorageError> {
     let kafka_files = &shared.kafka_checkpoints;
     let [flushed, cleaned] =
-        [&kafka_files.recovery_points, &kafka_files.cleaned].map(|of| of.get(partition).copied());
+        [&kafka_files.recovery_points, &kafka_files.cleaned].map(|offsets| offsets.get(partition).copied());
     // A log with a stored loss may have stayed unopened during the last run, and then got no checkpoint. How
     // that run ended says nothing about its files, so they are treated as after a crash of Kafka.
     let last_run = if shared.losses.contains_key(partition) {
@@ -295,7 +296,7 @@ fn expected_by_kafka_checkpoints(
             (first, flushed.max(cleaned))
         }
         (None, _) => match checkpoint_without_id {
-            Some(known) => (known.next_needed(0).max(known.log_start), cleaned),
+            Some(known) => (known.first_required_offset(0).max(known.log_start), cleaned),
             None => (start_of_epochs(dir, listing)?.unwrap_or(first), cleaned),
         },
     };
@@ -351,32 +352,32 @@ fn restore_remote(
     state: &mut LogState,
 ) -> Result<Option<LogStart>, StorageError> {
     let offset = state.log_start;
-    let is_same = entry.as_ref().is_some_and(|entry| entry.offset == offset);
+    let entry_matches_start = entry.as_ref().is_some_and(|entry| entry.offset == offset);
     // The stored entry is trusted if the log has a valid checkpoint. Without one, it is trusted if Ottla ran
     // last and the entry matches the log start.
-    if has_checkpoint || is_same && shared.last_shutdown.was_ottla() {
+    if has_checkpoint || entry_matches_start && shared.last_shutdown.was_ottla() {
         entry.unwrap_or_default().apply_remote(state);
         return Ok(None);
     }
     // The stored entry may be missing or outdated, because Kafka can move the local and the remote start in
     // either direction. Build a new one from Kafka's checkpoint files and the leader epochs.
     let remote_before = entry.as_ref().and_then(|entry| entry.remote.as_ref());
-    let ours = if shared.last_shutdown.was_ottla() { entry.as_ref() } else { None };
-    let start = ours.map(|entry| remote_before.map_or(entry.offset, RemoteStart::start));
+    let own_entry = if shared.last_shutdown.was_ottla() { entry.as_ref() } else { None };
+    let start = own_entry.map(|entry| remote_before.map_or(entry.offset, RemoteStart::start));
     let start = start.or_else(|| shared.kafka_checkpoints.log_starts.get(&location.partition).copied());
-    let mut new = LogStart {
+    let mut new_entry = LogStart {
         offset,
         remote: RemoteStart::from_kafka_checkpoints(&location.partition, start, state),
         ..Default::default()
     };
-    new.apply_remote(state);
-    if new.remote.is_some() {
-        new.producers = read_kafka_snapshot(&location.path(shared), offset)?;
+    new_entry.apply_remote(state);
+    if new_entry.remote.is_some() {
+        new_entry.producers = read_kafka_snapshot(&location.path(shared), offset)?;
     }
-    let is_outdated = entry.is_some() && !is_same && !shared.last_shutdown.was_ottla();
+    let is_outdated = entry.is_some() && !entry_matches_start && !shared.last_shutdown.was_ottla();
     // The new entry must be stored if Kafka has moved the log start, or if the old or the new entry has a
     // remote prefix.
-    Ok((is_outdated || new.remote.is_some() || remote_before.is_some()).then_some(new))
+    Ok((is_outdated || new_entry.remote.is_some() || remote_before.is_some()).then_some(new_entry))
 }
 
 /// Sets the log start, and empties a log that ends before it.

@@ -33,8 +33,8 @@ pub(crate) struct PrecedingBatch {
 
 impl PrecedingBatch {
     /// True for a batch with the next offset and the same leader epoch.
-    pub(crate) fn is_continued_by(self, at: ScanResult) -> bool {
-        matches!(at, ScanResult::Batch(next) if (next.base_offset, Some(next.partition_leader_epoch)) == (self.end, self.epoch))
+    pub(crate) fn is_continued_by(self, scanned: ScanResult) -> bool {
+        matches!(scanned, ScanResult::Batch(next) if (next.base_offset, Some(next.partition_leader_epoch)) == (self.end, self.epoch))
     }
 }
 

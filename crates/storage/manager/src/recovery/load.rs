@@ -118,8 +118,11 @@ fn load_directory(
             }
         } else if error.is_corruption() {
             tracing::warn!("The future log of {partition} is corrupt and is renamed to -stray: {error}");
-            let stray =
-                names::retired_dir(partition, shared.unique(TopicId::ZERO), names::RetiredDirKind::Stray);
+            let stray = names::retired_dir(
+                partition,
+                shared.unique_dir_suffix(TopicId::ZERO),
+                names::RetiredDirKind::Stray,
+            );
             let from = location.path(shared);
             fs::rename(&from, shared.path.join(stray)).map_err(StorageError::io("rename", &from))?;
         } else {
@@ -206,9 +209,9 @@ pub(crate) fn load_one(
     if !is_stored {
         // The next checkpoint would hide a new loss, so the log must not be opened unless this entry is
         // stored.
-        let is_needed = new_loss.is_some() && !log.is_closed();
+        let must_store = new_loss.is_some() && !log.is_closed();
         let result = shared.store_loss(partition, examined.topic_id, loss);
-        result.or_else(|error| if is_needed { Err(error) } else { error.unless_temporary() })?;
+        result.or_else(|error| if must_store { Err(error) } else { error.ignore_if_temporary() })?;
     }
     log.loss = loss.map(Box::new);
     if log.is_closed() {
@@ -270,7 +273,7 @@ pub(crate) fn finish(
         shared.sync_store()?;
     }
     if examined.restored_end > 0 {
-        preserve_restored_segments(&log, examined.restored_end).or_else(StorageError::unless_temporary)?;
+        preserve_restored_segments(&log, examined.restored_end).or_else(StorageError::ignore_if_temporary)?;
     }
     producers::restore(&log, checkpoint, &examined.producer_scan, &mut *loader)?;
     let was_closed = reader.state.write().closed.take().is_some();

@@ -135,7 +135,7 @@ pub(crate) fn replay_verified(
 ) -> Result<bool, StorageError> {
     let mut has_producer_batch = false;
     for view in reader.views().iter().filter(|view| overlaps(view, &offsets)) {
-        let start = reader.start_for(view, offsets.start)?.map_or(0, |(position, _)| position);
+        let start = reader.indexed_batch_for(view, offsets.start)?.map_or(0, |(position, _)| position);
         reader.walk(view, (start, SKIP_ALL), |scanner, at, header| {
             if header.base_offset < offsets.end && header.next_offset() > offsets.start {
                 has_producer_batch |= visit_batch(reader, scanner, view, at, header, visit)?;
@@ -175,7 +175,7 @@ fn replay(reader: &LogReader, offsets: Range<Offset>, visit: &mut Visit<'_>) -> 
         let file = reader.open_segment(&view.handle)?;
         let mut window = Vec::new();
         let mut scanner = Scanner::new(&file, view.size, HEADER_WINDOW, &mut window);
-        let mut at = reader.start_for(&view, from)?.map_or(0, |(position, _)| position);
+        let mut at = reader.indexed_batch_for(&view, from)?.map_or(0, |(position, _)| position);
         while let Some(header) = reader.header(&mut scanner, &view, at)?
             && header.base_offset < offsets.end
         {

@@ -5,8 +5,8 @@
 //! database ("the store"), which also has the indexes. `examine` calls [`Rebuild::run`], which takes these
 //! steps:
 //!
-//! 1. For each file, oldest first, `start_of_check` decides how much of it can be skipped. Batches before the
-//!    recovery point are skipped as long as the files match the checkpoint. After the first mismatch, all
+//! 1. For each file, oldest first, `verification_start` decides how much of it can be skipped. Batches before
+//!    the recovery point are skipped as long as the files match the checkpoint. After the first mismatch, all
 //!    remaining files are read.
 //! 2. `scan_batches` reads the rest of the file and indexes it. It stops at a torn write, but repairs a
 //!    corrupt header in place if it can, and keeps a batch with bit rot for a later repair.
@@ -84,9 +84,9 @@ pub(crate) struct Rebuild<'a> {
 }
 
 /// The position in a segment where verification begins, and the segment's state up to this position.
-struct CheckStart {
+struct VerificationStart {
     position: u64,
-    expected: Offset,
+    next_offset: Offset,
     max_timestamp: i64,
     first_timestamp: i64,
     /// `None` if no batch needs verification and the index is not needed now.
@@ -244,18 +244,18 @@ impl<'a> Rebuild<'a> {
         size: u64,
         next_base: Option<Offset>,
     ) -> Result<recovery::VerifiedSegment, StorageError> {
-        let from = self.start_of_check(base, size, next_base)?;
-        let mut segment = Segment::new(base, self.created(base));
-        segment.size = from.position;
-        segment.max_timestamp = from.max_timestamp;
-        segment.first_timestamp = from.first_timestamp;
-        self.log_end = self.log_end.max(from.expected).max(base);
+        let start = self.verification_start(base, size, next_base)?;
+        let mut segment = Segment::new(base, self.creation_time(base));
+        segment.size = start.position;
+        segment.max_timestamp = start.max_timestamp;
+        segment.first_timestamp = start.first_timestamp;
+        self.log_end = self.log_end.max(start.next_offset).max(base);
         // The skipped batches were not read, so they may have come from producers with ids.
-        if from.position > 0 {
+        if start.position > 0 {
             self.producer_scan.replay_end = self.log_end;
         }
-        if let Some(mut index) = from.index {
-            if from.position < size {
+        if let Some(mut index) = start.index {
+            if start.position < size {
                 self.scan_batches(&mut segment, &mut index, size, next_base)?;
                 self.report.recovered = 1;
             }
@@ -281,7 +281,7 @@ impl<'a> Rebuild<'a> {
         let is_sealed = segment_index + 1 < checkpoint.segments.len();
         let recorded_size = checkpoint.segments[segment_index].size;
         (recorded_size == size || (is_sealed && recorded_size == UNVERIFIED))
-            .then(|| checkpoint.next_needed(segment_index + 1))
+            .then(|| checkpoint.first_required_offset(segment_index + 1))
     }
 
     /// Returns a segment's position in the checkpoint, and the greatest possible end offset of its batches.
@@ -296,15 +296,15 @@ impl<'a> Rebuild<'a> {
     /// Returns the position where the verification of a segment begins: its end if the checkpoint covers it
     /// and all its batches were synced, the last index entry up to the recovery point if only some were, and
     /// otherwise its beginning.
-    fn start_of_check(
+    fn verification_start(
         &mut self,
         base: Offset,
         size: u64,
         next_base: Option<Offset>,
-    ) -> Result<CheckStart, StorageError> {
-        let whole_segment = CheckStart {
+    ) -> Result<VerificationStart, StorageError> {
+        let whole_segment = VerificationStart {
             position: 0,
-            expected: base,
+            next_offset: base,
             max_timestamp: NO_TIMESTAMP,
             first_timestamp: NO_TIMESTAMP,
             index: Some(Index::default()),
@@ -332,9 +332,9 @@ impl<'a> Rebuild<'a> {
         }
         let valid_to = checkpoint.recovery_point;
         let is_synced = end <= valid_to;
-        let mut from = CheckStart {
+        let mut from = VerificationStart {
             position: record.size,
-            expected: end,
+            next_offset: end,
             max_timestamp: record.max_timestamp,
             first_timestamp: record.first_timestamp,
             index: None,
@@ -363,7 +363,7 @@ impl<'a> Rebuild<'a> {
         let Some(entry) = index.floor(relative) else { return Ok(whole_segment) };
         index.rewind(entry);
         from.position = entry.position.into();
-        from.expected = base + i64::from(entry.relative);
+        from.next_offset = base + i64::from(entry.relative);
         from.max_timestamp = entry.max_before;
         from.index = Some(index);
         Ok(from)
@@ -430,33 +430,33 @@ impl<'a> Rebuild<'a> {
             if verify_checksums { CHECKSUM_WINDOW } else { HEADER_WINDOW },
             &mut window,
         );
-        let read = |e| StorageError::io("read", &path)(e);
+        let read_error = |e| StorageError::io("read", &path)(e);
         // A header's offset is repaired from the end of the preceding batch, which is only reliable within a
         // segment, or if the segment begins exactly where the previous one ends. The metadata log is left to
         // Raft to repair.
-        let may_restore =
+        let may_repair_headers =
             verify_checksums && !is_metadata && (segment.size > 0 || segment.base == self.log_end);
         let torn = loop {
             let position = segment.size;
-            let mut at = scanner.at(position).map_err(read)?;
-            let mut is_intact = match at {
+            let mut scanned = scanner.at(position).map_err(read_error)?;
+            let mut is_intact = match scanned {
                 ScanResult::Batch(header) => {
-                    !verify_checksums || scanner.is_checksum_valid(position, &header).map_err(read)?
+                    !verify_checksums || scanner.is_checksum_valid(position, &header).map_err(read_error)?
                 }
                 _ => false,
             };
             let preceding = self.preceding_batch();
             // Try to repair the header unless the batch is intact and continues the offsets and the epoch.
-            if may_restore
-                && !(is_intact && preceding.is_continued_by(at))
+            if may_repair_headers
+                && !(is_intact && preceding.is_continued_by(scanned))
                 && let Some(header) =
-                    header_repair::restore(&mut scanner, position, preceding).map_err(read)?
+                    header_repair::restore(&mut scanner, position, preceding).map_err(read_error)?
             {
                 header_repair::write(&path, position, &header)?;
-                at = ScanResult::Batch(header);
+                scanned = ScanResult::Batch(header);
                 is_intact = true;
             }
-            let mut header = match at {
+            let mut header = match scanned {
                 ScanResult::Batch(header) => header,
                 ScanResult::End => break None,
                 ScanResult::Torn(what) => break Some(what),
@@ -472,7 +472,7 @@ impl<'a> Rebuild<'a> {
             if is_corrupt {
                 // A valid next batch indicates bit rot. Otherwise, and always in the metadata log, the batch
                 // counts as a torn write and ends the valid data.
-                let next = scanner.next_after_bit_rot(position, &header).map_err(read)?;
+                let next = scanner.next_after_bit_rot(position, &header).map_err(read_error)?;
                 let next = if is_metadata { None } else { next };
                 let Some(next) = next else { break Some("a checksum is wrong") };
                 // Keep the corrupt batch so that it can be repaired. Reads must verify it, and its timestamp
@@ -537,8 +537,10 @@ impl<'a> Rebuild<'a> {
     }
 
     /// Returns a segment's creation time from the checkpoint, or the current time if it is not listed there.
-    fn created(&self, base: Offset) -> i64 {
-        let record = self.checkpoint.and_then(|c| c.segments.iter().find(|segment| segment.base == base));
+    fn creation_time(&self, base: Offset) -> i64 {
+        let record = self
+            .checkpoint
+            .and_then(|checkpoint| checkpoint.segments.iter().find(|segment| segment.base == base));
         record.map_or_else(|| self.shared.clock.wall().0, |segment| segment.created)
     }
 

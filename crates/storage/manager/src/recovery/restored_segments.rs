@@ -29,7 +29,7 @@ use crate::{
 /// `listing` to `cleanup`. `deleted_before` is the log start offset that the broker stored when it last
 /// deleted records on purpose, if it has stored one.
 pub(crate) fn adopt_or_discard(
-    (partition, dir, start): (&TopicPartition, &Path, LastShutdown),
+    (partition, dir, last_shutdown): (&TopicPartition, &Path, LastShutdown),
     deleted_before: Option<Offset>,
     checkpoint: &mut Checkpoint,
     listing: &mut Listing,
@@ -57,7 +57,7 @@ pub(crate) fn adopt_or_discard(
     // Files can only be leftovers if the broker crashed before it had synced the directory after a deletion,
     // because the crash may have interrupted the deletion, or a power failure undone it. Older files of the
     // metadata log always count as leftovers.
-    let was_deleting = is_metadata || (start == LastShutdown::Unclean && checkpoint.dir_unsynced);
+    let was_deleting = is_metadata || (last_shutdown == LastShutdown::Unclean && checkpoint.dir_unsynced);
     let older: Vec<_> = listing.segments.drain(..older).collect();
     let ends = older.iter().skip(1).map(|&(next, _)| next).chain([checkpoint.segments[0].base]);
     for (&(base, size), end) in older.iter().zip(ends) {

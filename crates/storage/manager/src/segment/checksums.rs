@@ -97,10 +97,14 @@ impl Block {
         if self.has_intact_headers(bytes) {
             return self.wrong_checksums(bytes);
         }
-        let all = (0..self.len(), self.offsets.clone());
+        let whole_block = (0..self.len(), self.offsets.clone());
         // If the offsets have gaps, a corrupt offset can look plausible, so the whole block counts as
         // corrupt.
-        vec![if self.has_gaps { all } else { self.between_valid_ends(bytes, epochs).unwrap_or(all) }]
+        vec![if self.has_gaps {
+            whole_block
+        } else {
+            self.between_valid_ends(bytes, epochs).unwrap_or(whole_block)
+        }]
     }
 
     fn wrong_checksums(&self, bytes: &[u8]) -> Vec<Span> {
@@ -120,7 +124,7 @@ impl Block {
     /// Narrows down the corruption to the span between the valid batches at the beginning of the block and
     /// the valid batches that lead up to its end.
     fn between_valid_ends(&self, bytes: &[u8], epochs: &[(LeaderEpoch, Offset)]) -> Option<Span> {
-        let (start, first) = follow(bytes, self.offsets.start, epochs);
+        let (start, first) = skip_valid_batches(bytes, self.offsets.start, epochs);
         if start == bytes.len() {
             return None;
         }
@@ -129,7 +133,7 @@ impl Block {
             let base = BatchHeader::parse(&bytes[at..]).ok()?.base_offset;
             let is_inside = first < base && base < self.offsets.end;
             let rest = (bytes.len() - at, self.offsets.end);
-            (is_inside && follow(&bytes[at..], base, epochs) == rest).then_some((at, base))
+            (is_inside && skip_valid_batches(&bytes[at..], base, epochs) == rest).then_some((at, base))
         };
         let rest = (start + BatchHeader::LEN..bytes.len()).find_map(leads_to_end);
         let (end, next) = rest.unwrap_or((bytes.len(), self.offsets.end));
@@ -139,7 +143,7 @@ impl Block {
 
 /// Follows valid batches with consecutive offsets and the expected epochs. Returns the position and the
 /// offset after them.
-fn follow(bytes: &[u8], mut offset: Offset, epochs: &[(LeaderEpoch, Offset)]) -> (usize, Offset) {
+fn skip_valid_batches(bytes: &[u8], mut offset: Offset, epochs: &[(LeaderEpoch, Offset)]) -> (usize, Offset) {
     let mut at = 0;
     for batch @ (header, _) in batches(bytes) {
         let epoch = epochs[..epochs.partition_point(|(_, start)| *start <= offset)].last();

@@ -153,9 +153,9 @@ impl Index {
     /// the segment's base offset.
     pub(crate) fn blocks(&self, base: Offset, bytes: Range<u64>) -> impl DoubleEndedIterator<Item = Block> {
         // The number of entries whose position is before `at`.
-        let begun = |at: u64| self.entries.partition_point(|entry| u64::from(entry.position) < at);
-        let first = begun(bytes.start + 1).saturating_sub(1);
-        let end = if bytes.start < self.end.position { begun(bytes.end) } else { 0 };
+        let entries_before = |at: u64| self.entries.partition_point(|entry| u64::from(entry.position) < at);
+        let first = entries_before(bytes.start + 1).saturating_sub(1);
+        let end = if bytes.start < self.end.position { entries_before(bytes.end) } else { 0 };
         (first..end).map(move |number| {
             let from = self.entries[number];
             let to = self.entries.get(number + 1).map_or(self.end, |next| End {

@@ -126,15 +126,15 @@ impl<'a> Scanner<'a> {
             Some(1) => 26,
             _ => return Ok(false),
         };
-        let size = number(header_bytes, 8);
-        let key = number(header_bytes, key_at);
+        let size = read_length(header_bytes, 8);
+        let key = read_length(header_bytes, key_at);
         let Some(size) = size.filter(|&size| size + 12 <= left) else { return Ok(false) };
         // A length of -1 means that there is no key or value.
         let value_at = key_at as u64 + 4 + key.unwrap_or(0);
         if value_at + 4 > size + 12 {
             return Ok(false);
         }
-        let value = number(self.bytes(position + value_at, 4)?, 0).unwrap_or(0);
+        let value = read_length(self.bytes(position + value_at, 4)?, 0).unwrap_or(0);
         Ok(value_at + 4 + value == size + 12)
     }
 
@@ -252,7 +252,7 @@ pub(crate) fn fill(
 }
 
 /// Reads a four-byte number at `at`. Returns `None` if it is negative or the bytes end.
-fn number(bytes: &[u8], at: usize) -> Option<u64> {
+fn read_length(bytes: &[u8], at: usize) -> Option<u64> {
     let bytes = bytes.get(at..at + 4)?.try_into().ok()?;
     u64::try_from(i32::from_be_bytes(bytes)).ok()
 }

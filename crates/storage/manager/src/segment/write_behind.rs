@@ -95,12 +95,12 @@ impl WriteBehind {
         self.start(i64::MIN);
     }
 
-    /// Starts write-backs until at most `keep` bytes are unwritten and no segment is full. Leaves later
-    /// appends to the next call, so that the thread gets to its other work.
-    fn start(&self, keep: i64) {
+    /// Starts write-backs until at most `max_unwritten` bytes are unwritten and no segment is full. Leaves
+    /// later appends to the next call, so that the thread gets to its other work.
+    fn start(&self, max_unwritten: i64) {
         let Some(writer) = self.writer.get() else { return };
         let waiting = self.queue.lock().len();
-        let due = std::iter::from_fn(|| self.next(keep)).take(waiting + 1);
+        let due = std::iter::from_fn(|| self.next(max_unwritten)).take(waiting + 1);
         for handle in due.take_while(|_| !writer.alarm.is_stopped()).filter_map(|handle| handle.upgrade()) {
             let bytes = handle.unwritten.swap(0, Ordering::Relaxed);
             self.total.fetch_sub(bytes, Ordering::Relaxed);
@@ -116,13 +116,14 @@ impl WriteBehind {
         }
     }
 
-    /// Takes a full segment from the queue, or else the oldest one if more than `keep` bytes are unwritten.
-    fn next(&self, keep: i64) -> Option<Weak<SegmentHandle>> {
+    /// Takes a full segment from the queue, or else the oldest one if more than `max_unwritten` bytes are
+    /// unwritten.
+    fn next(&self, max_unwritten: i64) -> Option<Weak<SegmentHandle>> {
         let mut queue = self.queue.lock();
         if queue.is_empty() {
             self.total.store(0, Ordering::Relaxed);
         }
-        let is_over = self.total.load(Ordering::Relaxed) > keep;
+        let is_over = self.total.load(Ordering::Relaxed) > max_unwritten;
         queue.full.pop_front().or_else(|| if is_over { queue.oldest.pop_front() } else { None })
     }
 }

@@ -8,7 +8,7 @@
 //! - The common ceiling is the next multiple of half a million above `SKIPPED`, and applies to all contexts.
 //! - A context gets ceilings of its own once its ids reach the common one.
 //!
-//! A running cluster calls [`Ceiling::all_of`] to find the ceilings that it must store. A restore calls
+//! A running cluster calls [`Ceiling::needed_for`] to find the ceilings that it must store. A restore calls
 //! [`reservations_after_restore`], which raises the reservations according to the ceilings in the bucket and
 //! then skips a million ids.
 //!
@@ -50,7 +50,7 @@ impl Ceiling {
 
     /// Returns the ceilings for the ids that are reserved in these cluster-wide broker configs. There are
     /// none without reservations.
-    pub(crate) fn all_of(defaults: &Overrides) -> Result<BTreeSet<Self>, UnreadableState> {
+    pub(crate) fn needed_for(defaults: &Overrides) -> Result<BTreeSet<Self>, UnreadableState> {
         if !schema_ids::is_used(defaults) {
             return Ok(BTreeSet::new());
         }
@@ -165,7 +165,7 @@ mod tests {
     }
 
     fn names(defaults: &Overrides) -> Vec<String> {
-        let ceilings = Ceiling::all_of(defaults).expect("readable");
+        let ceilings = Ceiling::needed_for(defaults).expect("readable");
         ceilings.iter().map(|it| it.name("").replace("ottla-schema-ids/", "")).collect()
     }
 
@@ -222,6 +222,6 @@ mod tests {
     #[test]
     fn knows_no_ceiling_when_a_note_is_newer() {
         let defaults = Overrides::from([(RESERVATIONS.at(".").name().into(), "2:{}".into())]);
-        assert!(Ceiling::all_of(&defaults).is_err());
+        assert!(Ceiling::needed_for(&defaults).is_err());
     }
 }

@@ -118,7 +118,7 @@ impl PartitionBackup {
             self.is_check_due = false;
         }
         let log = block_in_place(|| self.log_state())?;
-        match self.open_series.map_or(BackupStep::Renew, |open_series| open_series.step(&log, now)) {
+        match self.open_series.map_or(BackupStep::Renew, |open_series| open_series.next_step(&log, now)) {
             BackupStep::UpToDate => return Ok(true),
             BackupStep::Continue => {}
             BackupStep::Renew => self.open_series = None,
@@ -156,7 +156,7 @@ impl PartitionBackup {
     ) -> Result<bool, String> {
         let last = self.open_series.map(|open_series| open_series.last);
         let from = last.map_or(log.lineage.log_start, |last| last.end);
-        let _memory = deps.tiering.bucket().reserve(source::memory(log.size)).await;
+        let _memory = deps.tiering.bucket().reserve(source::chunk_memory(log.size)).await;
         let contents = block_in_place(|| source::read(&self.replica, from..log.last_stable_offset)).map_err(
             |error| format!("the log cannot be read from offset {from} ({error}). Check the disk"),
         )?;
@@ -179,10 +179,10 @@ impl PartitionBackup {
             return Ok(false);
         }
         // The id of a new series, which is only used if there is no series to continue.
-        let new =
+        let new_series =
             SeriesId { generation: self.generation, number: self.next_number, leader_epoch: self.epoch };
         let chunk = ChunkName {
-            series: last.map_or(new, |last| last.series),
+            series: last.map_or(new_series, |last| last.series),
             index: last.map_or(0, |last| last.index + 1),
             last_epoch: log.epoch_before(contents.end),
             from,
@@ -199,7 +199,7 @@ impl PartitionBackup {
         deps.counts.bytes.add(size);
         self.next_number = chunk.series.number.saturating_add(1);
         self.open_series =
-            Some(SeriesSummary::after(self.open_series, &StoredChunk { chunk, size, modified: now }));
+            Some(SeriesSummary::with_chunk(self.open_series, &StoredChunk { chunk, size, modified: now }));
         Ok(chunk.is_restore_point)
     }
 
@@ -208,11 +208,11 @@ impl PartitionBackup {
         let bucket = deps.tiering.bucket();
         let directory = directory(bucket.prefix(), self.replica.id());
         let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
-        let all = find_series(&directory, &listed);
+        let all_series = find_series(&directory, &listed);
         self.open_series = None;
         // A previous owner of the bucket may still be writing to its series, so a series is only continued in
         // the generation that began it.
-        let Some(newest) = all.last().filter(|series| series.id.generation == self.generation) else {
+        let Some(newest) = all_series.last().filter(|series| series.id.generation == self.generation) else {
             return Ok(());
         };
         self.next_number = newest.id.number.saturating_add(1);
@@ -228,9 +228,9 @@ impl PartitionBackup {
             self.corrupt = Some(newest.id);
             return Ok(());
         }
-        self.open_series = SeriesSummary::of(&newest.chain);
-        let mut obsolete = obsolete(&all, now, deps.replicas.config().remote.delete_grace_ms);
-        for series in &all {
+        self.open_series = SeriesSummary::from_chunks(&newest.chain);
+        let mut obsolete = obsolete(&all_series, now, deps.replicas.config().remote.delete_grace_ms);
+        for series in &all_series {
             // An old series that cannot be read must not stop the backup of new records.
             if obsolete.iter().any(|chunk| chunk.series == series.id)
                 && let Err(why) = check_format(bucket, self.replica.id(), series).await

@@ -69,12 +69,12 @@ struct VerifiedBackup {
 }
 
 impl VerifiedBackup {
-    fn last(&self) -> Option<ChunkName> {
+    fn last_chunk(&self) -> Option<ChunkName> {
         self.chains.first()?.last().map(|stored| stored.chunk)
     }
 
     fn range(&self) -> Range<Offset> {
-        self.last().map_or(0..0, |last| last.log_start..last.end)
+        self.last_chunk().map_or(0..0, |last| last.log_start..last.end)
     }
 
     fn bytes(&self) -> u64 {
@@ -135,12 +135,12 @@ impl CompactedLogs {
 
     /// True if the topic is among the compacted topics that were passed to [`read`](Self::read).
     pub(crate) fn has_topic(&self, topic: TopicId) -> bool {
-        self.of_topic(topic).next().is_some()
+        self.backups_of_topic(topic).next().is_some()
     }
 
     /// True if Kafka Connect keeps the offsets of its sources in the topic.
     pub(crate) fn has_source_offsets(&self, topic: TopicId) -> bool {
-        self.of_topic(topic).any(|backup| backup.has_source_offsets)
+        self.backups_of_topic(topic).any(|backup| backup.has_source_offsets)
     }
 
     /// Leaves out the records of a partition from `end` on. Their offsets are not reused for new records.
@@ -152,7 +152,7 @@ impl CompactedLogs {
 
     /// Returns the greatest leader epoch in the backup of a partition, or 0.
     pub(crate) fn newest_epoch(&self, id: TopicPartitionId) -> LeaderEpoch {
-        let last = self.partitions.get(&id).and_then(VerifiedBackup::last);
+        let last = self.partitions.get(&id).and_then(VerifiedBackup::last_chunk);
         last.map_or(0, |last| last.last_epoch.max(last.series.leader_epoch))
     }
 
@@ -190,13 +190,13 @@ impl CompactedLogs {
 
     /// True if a partition of the topic has a batch from before `time`, or more than `bytes`.
     pub(crate) fn exceeds(&self, topic: TopicId, time: Option<Millis>, bytes: Option<u64>) -> bool {
-        self.of_topic(topic).any(|backup| {
+        self.backups_of_topic(topic).any(|backup| {
             (backup.oldest.is_some() && backup.oldest < time)
                 || bytes.is_some_and(|bytes| backup.bytes() > bytes)
         })
     }
 
-    fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = &VerifiedBackup> {
+    fn backups_of_topic(&self, topic: TopicId) -> impl Iterator<Item = &VerifiedBackup> {
         let from_first = self.partitions.range(TopicPartitionId { topic, partition: 0 }..);
         from_first.take_while(move |(id, _)| id.topic == topic).map(|(_, backup)| backup)
     }

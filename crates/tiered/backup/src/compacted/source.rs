@@ -12,7 +12,7 @@ const CHUNK_BYTES: usize = 4 << 20;
 const STEP_BYTES: usize = 512 << 10;
 
 /// Returns the memory in bytes that a chunk needs, for a log of this size.
-pub(super) fn memory(log_bytes: u64) -> usize {
+pub(super) fn chunk_memory(log_bytes: u64) -> usize {
     log_bytes.min(CHUNK_BYTES as u64) as usize
 }
 
@@ -31,7 +31,7 @@ pub(super) struct ChunkContents {
 /// I/O.
 pub(super) fn read(replica: &Replica, offsets: Range<Offset>) -> Result<ChunkContents, ErrorCode> {
     // A growing buffer could take twice the reserved memory.
-    let batches = Vec::with_capacity(memory(replica.size()) + TRAILER_BYTES);
+    let batches = Vec::with_capacity(chunk_memory(replica.size()) + TRAILER_BYTES);
     let mut contents = ChunkContents { batches, end: offsets.start, is_compacted: false };
     let mut bytes = 0;
     while contents.end < offsets.end {

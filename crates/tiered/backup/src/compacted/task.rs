@@ -69,11 +69,11 @@ async fn run(deps: CompactedDependencies) {
     let mut unused = UnusedBackupSweeper::default();
     let mut owned_at = deps.clock.ticks();
     loop {
-        let at = deps.clock.wall();
-        let mut next = deps.clock.ticks().plus(interval_ms);
+        let started_at = deps.clock.wall();
+        let mut next_round = deps.clock.ticks().plus(interval_ms);
         let has_session = || deps.replicas.has_session();
         // `run_while` abandons the round and returns `None` if the broker loses its controller session.
-        let outcome = run_while(has_session, Box::pin(round(&deps, &mut backups, next))).await;
+        let outcome = run_while(has_session, Box::pin(round(&deps, &mut backups, next_round))).await;
         let outcome = outcome.unwrap_or_else(|| {
             // Other brokers may lead by now, so the next round reads the bucket again.
             backups.clear();
@@ -83,14 +83,14 @@ async fn run(deps: CompactedDependencies) {
             owned_at = deps.clock.ticks();
         }
         match outcome {
-            Outcome::Complete => deps.counts.complete_at.set(at.0),
+            Outcome::Complete => deps.counts.complete_at.set(started_at.0),
             Outcome::Unfinished => {}
             Outcome::NotOwner => {
                 // A new cluster needs a moment to claim the bucket.
                 if deps.clock.ticks().since(owned_at) > interval_ms + GRACE_MS {
                     deps.counts.errors.add(1);
                 }
-                next = next.min(deps.clock.ticks().plus(RETRY_MS));
+                next_round = next_round.min(deps.clock.ticks().plus(RETRY_MS));
             }
             Outcome::Failed(why) => {
                 deps.counts.errors.add(1);
@@ -100,12 +100,12 @@ async fn run(deps: CompactedDependencies) {
             }
         }
         let deletion = Box::pin(async {
-            delete_obsolete(&deps, &mut backups, next).await.and(unused.sweep(&deps).await)
+            delete_obsolete(&deps, &mut backups, next_round).await.and(unused.sweep(&deps).await)
         });
         if let Some(Err(why)) = run_while(has_session, deletion).await {
             debug!("Cannot delete obsolete backups of compacted topics yet: {why}");
         }
-        tokio::time::sleep(millis(next.since(deps.clock.ticks()).max(1))).await;
+        tokio::time::sleep(millis(next_round.since(deps.clock.ticks()).max(1))).await;
     }
 }
 
@@ -118,7 +118,7 @@ async fn round(deps: &CompactedDependencies, backups: &mut PartitionBackups, dea
             led.push(Arc::clone(replica));
         }
     });
-    let mut before = std::mem::take(backups);
+    let mut previous_backups = std::mem::take(backups);
     if led.is_empty() {
         return Outcome::Complete;
     }
@@ -128,7 +128,8 @@ async fn round(deps: &CompactedDependencies, backups: &mut PartitionBackups, dea
     }
     let Ok(generation) = deps.tiering.owner().confirm().await else { return Outcome::NotOwner };
     for replica in led {
-        let existing = before.remove(&replica.id()).filter(|backup| backup.is_current(&replica, generation));
+        let existing =
+            previous_backups.remove(&replica.id()).filter(|backup| backup.is_current(&replica, generation));
         let mut backup =
             existing.unwrap_or_else(|| PartitionBackup::new(replica, generation, deps.clock.wall()));
         backup.begin_round();

@@ -39,7 +39,7 @@ impl UnusedBackupSweeper {
         if !self.rounds.is_multiple_of(SEARCH_ROUNDS) || owner.generation().is_none() {
             return Ok(());
         }
-        let unused = find(deps).await?;
+        let unused = find_unused_backups(deps).await?;
         let grace =
             GracePeriod { ms: deps.replicas.config().remote.delete_grace_ms, store_now: owner.store_now() };
         for id in self.since.update(&Vec::from_iter(unused.keys().copied()), grace) {
@@ -50,7 +50,9 @@ impl UnusedBackupSweeper {
 }
 
 /// Returns the names of the objects of each unused backup.
-async fn find(deps: &CompactedDependencies) -> Result<HashMap<TopicPartitionId, Vec<String>>, String> {
+async fn find_unused_backups(
+    deps: &CompactedDependencies,
+) -> Result<HashMap<TopicPartitionId, Vec<String>>, String> {
     let bucket = deps.tiering.bucket();
     let prefix = all_compacted_prefix(bucket.prefix());
     let mut replicas = Vec::new();

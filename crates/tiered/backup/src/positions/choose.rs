@@ -89,8 +89,8 @@ impl<'a> Chooser<'a> {
             for partition in self.partitions_of(newest) {
                 // Use the lowest position since the chosen object, because an operator may have rewound the
                 // group in the meantime.
-                let all = since_chosen.iter().map(|(_, groups)| position(groups, id, partition));
-                let lowest = all.min_by_key(|one| one.map(|one| one.offset)).flatten();
+                let candidates = since_chosen.iter().map(|(_, groups)| position(groups, id, partition));
+                let lowest = candidates.min_by_key(|stored| stored.map(|stored| stored.offset)).flatten();
                 let restored = self.clamp_to_log(partition, lowest);
                 let last = self.clamp_to_log(partition, newest.positions.get(&partition));
                 if last.offset > restored.offset {
@@ -123,9 +123,11 @@ impl<'a> Chooser<'a> {
         let topics = self.repartitions.get(group).map_or(&[][..], Vec::as_slice);
         for _ in topics {
             // The limit of each repartition partition is the position up to which the group has consumed it.
-            let processed = |id| (id, position(&history[index].1, group, id).map_or(0, |one| one.offset));
-            let coverage =
-                self.ends.coverage_for(&topics.iter().flat_map(|topic| ids(topic)).map(processed).collect());
+            let processed =
+                |id| (id, position(&history[index].1, group, id).map_or(0, |stored| stored.offset));
+            let coverage = self
+                .ends
+                .coverage_for(&topics.iter().flat_map(|topic| partition_ids(topic)).map(processed).collect());
             index += history[index..].iter().position(|(name, _)| coverage.covers(*name))?;
         }
         Some(index)
@@ -140,10 +142,10 @@ impl<'a> Chooser<'a> {
             // Partitions may have been added after the backup of the metadata.
             let first = TopicPartitionId { topic: topic.id, partition: 0 };
             let restored = self.logs.range(first..).map(|(id, _)| *id).take_while(|id| id.topic == topic.id);
-            partitions.extend(ids(topic).chain(restored));
+            partitions.extend(partition_ids(topic).chain(restored));
         }
         if self.chosen.choice == OffsetChoice::Newest {
-            partitions.retain(|id| group.positions.get(id).is_some_and(|one| one.offset >= 0));
+            partitions.retain(|id| group.positions.get(id).is_some_and(|stored| stored.offset >= 0));
         }
         partitions
     }
@@ -190,11 +192,12 @@ impl<'a> Chooser<'a> {
     /// `--offsets`.
     pub(super) fn finish(mut self) -> Result<Positions, String> {
         self.chosen.limited_by = self.coverage.limited_by.map(|id| self.name_of(id));
-        let of_groups = self.chosen.groups.values().flat_map(|group| &group.positions);
-        let mut all = of_groups.map(|(id, one)| (id, &one.offset)).chain(&self.chosen.source_ends);
+        let group_positions = self.chosen.groups.values().flat_map(|group| &group.positions);
+        let mut chosen_offsets =
+            group_positions.map(|(id, stored)| (id, &stored.offset)).chain(&self.chosen.source_ends);
         // Topics without a backup only matter if some position is past its log start, because otherwise all
         // input is processed again.
-        if all.any(|(id, offset)| *offset > self.log(*id).start) {
+        if chosen_offsets.any(|(id, offset)| *offset > self.log(*id).start) {
             self.chosen.topics_without_backup = self.topics_without_backup();
         }
         if self.operator_choice.is_none() && !self.chosen.topics_without_backup.is_empty() {
@@ -232,6 +235,6 @@ fn position<'a>(groups: &'a Snapshot, group: &str, partition: TopicPartitionId) 
     groups.get(group)?.positions.get(&partition)
 }
 
-fn ids(topic: &Topic) -> impl Iterator<Item = TopicPartitionId> {
+fn partition_ids(topic: &Topic) -> impl Iterator<Item = TopicPartitionId> {
     (0..topic.partition_count()).map(|partition| TopicPartitionId { topic: topic.id, partition })
 }

@@ -43,20 +43,20 @@ pub(crate) async fn collect_groups(
     deps: &BackupDependencies,
     shard: i32,
 ) -> Result<Option<Vec<Bytes>>, String> {
-    let Ok(Some(groups)) = timeout(TIMEOUT, groups(deps, shard)).await else { return Ok(None) };
+    let Ok(Some(groups)) = timeout(TIMEOUT, snapshot_groups(deps, shard)).await else { return Ok(None) };
     let count: usize = groups.values().map(|group| group.positions.len()).sum();
     // The topic ids come from an earlier image. Encoding with the current one drops any topic that was
     // recreated during the collection.
     block_in_place_if(count > MANY_POSITIONS, || snapshot::encode(&groups, &deps.replicas.image())).map(Some)
 }
 
-async fn groups(deps: &BackupDependencies, shard: i32) -> Option<Snapshot> {
+async fn snapshot_groups(deps: &BackupDependencies, shard: i32) -> Option<Snapshot> {
     let image = deps.replicas.image();
     let mut snapshot = Snapshot::new();
     for listed in deps.groups.submit_to(shard, ListGroups::default()).outcome().await.ok()? {
         let group = match listed.group_type {
             GroupType::Share => share_starts(deps, shard, &listed.group_id).await?,
-            _ => committed(deps, shard, listed.group_id.clone(), &image).await?,
+            _ => committed_offsets(deps, shard, listed.group_id.clone(), &image).await?,
         };
         snapshot.insert(listed.group_id, group);
         ottla_service::yield_now().await;
@@ -64,7 +64,7 @@ async fn groups(deps: &BackupDependencies, shard: i32) -> Option<Snapshot> {
     Some(snapshot)
 }
 
-async fn committed(
+async fn committed_offsets(
     deps: &BackupDependencies,
     shard: i32,
     group_id: Arc<str>,
@@ -73,10 +73,15 @@ async fn committed(
     let mut group = Group::default();
     for fetched in deps.groups.submit_to(shard, FetchBackupOffsets(group_id)).outcome().await.ok()?.topics {
         let Some(topic) = image.topic(&fetched.name) else { continue };
-        for one in fetched.partitions {
-            let position =
-                Position { offset: one.offset, leader_epoch: one.leader_epoch, metadata: one.metadata };
-            group.positions.insert(TopicPartitionId { topic: topic.id, partition: one.partition }, position);
+        for commit in fetched.partitions {
+            let position = Position {
+                offset: commit.offset,
+                leader_epoch: commit.leader_epoch,
+                metadata: commit.metadata,
+            };
+            group
+                .positions
+                .insert(TopicPartitionId { topic: topic.id, partition: commit.partition }, position);
         }
     }
     Some(group)
@@ -146,7 +151,7 @@ pub(crate) async fn collect_ends(
             .iter()
             .filter(|name| matches!(name.section, BackupSection::Offsets(_) | BackupSection::Sources(_)))
         {
-            let newest = ends.after.entry(name.section).or_insert(*name);
+            let newest = ends.preceding_objects.entry(name.section).or_insert(*name);
             *newest = (*name).max(*newest);
         }
         ends.topics

@@ -28,7 +28,7 @@ pub(super) type Offsets = BTreeMap<TopicPartitionId, Offset>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LogEnds {
     /// The newest objects with positions that existed before the broker collected the other fields.
-    pub(super) after: BTreeMap<BackupSection, BackupObjectName>,
+    pub(super) preceding_objects: BTreeMap<BackupSection, BackupObjectName>,
     /// Number of partitions of each topic in the cluster.
     pub(super) topics: BTreeMap<TopicId, i32>,
     /// Log ends of the partitions that the broker led.
@@ -44,7 +44,7 @@ impl LogEnds {
             topics.put_i32(*count);
         }
         let mut entries = vec![topics.into(), encode_offsets(&self.end_offsets)];
-        entries.extend(self.after.values().map(|name| Bytes::from(name.to_string())));
+        entries.extend(self.preceding_objects.values().map(|name| Bytes::from(name.to_string())));
         entries
     }
 
@@ -59,7 +59,7 @@ impl LogEnds {
         }
         for name in names {
             let name = BackupObjectName::parse(std::str::from_utf8(name).ok()?)?;
-            ends.after.insert(name.section, name);
+            ends.preceding_objects.insert(name.section, name);
         }
         Some(ends)
     }
@@ -72,10 +72,14 @@ impl LogEnds {
     }
 
     /// Returns a key that orders the records of different brokers by time. It grows whenever a newer object
-    /// appears in `after`, so the brokers' clocks need not be compared.
+    /// appears in `preceding_objects`, so the brokers' clocks need not be compared.
     fn sort_key(&self) -> (usize, i64, i128) {
-        let epochs = self.after.values().map(|name| i64::from(name.epoch)).sum();
-        (self.after.len(), epochs, self.after.values().map(|name| i128::from(name.at.0)).sum())
+        let epochs = self.preceding_objects.values().map(|name| i64::from(name.epoch)).sum();
+        (
+            self.preceding_objects.len(),
+            epochs,
+            self.preceding_objects.values().map(|name| i128::from(name.at.0)).sum(),
+        )
     }
 }
 
@@ -152,7 +156,8 @@ impl LogEndHistory {
 impl Coverage<'_> {
     /// True if the positions in this object are covered.
     pub(super) fn covers(&self, name: BackupObjectName) -> bool {
-        let is_later = |ends: &LogEnds| ends.after.get(&name.section).is_some_and(|listed| name <= *listed);
+        let is_later =
+            |ends: &LogEnds| ends.preceding_objects.get(&name.section).is_some_and(|listed| name <= *listed);
         self.proofs.iter().all(|proof| proof.is_some_and(is_later))
     }
 }

@@ -38,7 +38,7 @@ impl Positions {
             objects.push((name(BackupSection::Offsets(shard)), snapshot::encode(groups, image)?));
         }
         let ends = LogEnds {
-            after: objects.iter().map(|(name, _)| (name.section, *name)).collect(),
+            preceding_objects: objects.iter().map(|(name, _)| (name.section, *name)).collect(),
             end_offsets: logs.iter().map(|(id, log)| (*id, log.complete_until)).collect(),
             ..LogEnds::default()
         };

@@ -56,8 +56,9 @@ impl BackupObjects<'_> {
         corruption: &mut Vec<String>,
     ) -> Result<Positions, String> {
         let mut corrupt = CorruptObjects::new();
-        let ends =
-            self.read(&|part| matches!(part, BackupSection::Ends(_)), LogEnds::decode, &mut corrupt).await?;
+        let ends = self
+            .read(&|section| matches!(section, BackupSection::Ends(_)), LogEnds::decode, &mut corrupt)
+            .await?;
         let ends = LogEndHistory::new(ends.into_iter().rev().map(|(_, ends)| ends).collect());
         let shards = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
         let shards: Vec<BackupSection> = (0..shards).map(BackupSection::Offsets).collect();
@@ -71,7 +72,7 @@ impl BackupObjects<'_> {
         let mut chooser = Chooser::new(image, logs, &ends, &groups, choice);
         let mut missing = 0;
         for shard in shards {
-            let history = self.read(&|part| part == shard, snapshot::decode, &mut corrupt).await?;
+            let history = self.read(&|section| section == shard, snapshot::decode, &mut corrupt).await?;
             if history.is_empty() {
                 missing += 1;
                 let names = self.names.iter().filter(|name| name.section == shard);
@@ -82,7 +83,9 @@ impl BackupObjects<'_> {
         if logs.values().any(|log| log.has_source_offsets) {
             let decode = |entries: &[Bytes]| decode_offsets(entries.first()?);
             chooser.add_sources(
-                &self.read(&|part| matches!(part, BackupSection::Sources(_)), decode, &mut corrupt).await?,
+                &self
+                    .read(&|section| matches!(section, BackupSection::Sources(_)), decode, &mut corrupt)
+                    .await?,
             );
         }
 
@@ -104,7 +107,7 @@ impl BackupObjects<'_> {
 
     /// Returns the groups in the newest intact object of a part.
     async fn newest_groups(&self, shard: BackupSection) -> Result<Snapshot, String> {
-        for name in self.newest_first(&|part| part == shard) {
+        for name in self.newest_first(&|section| section == shard) {
             if let Some(groups) = self.get(name).await?.and_then(|entries| snapshot::decode(&entries.ok()?)) {
                 return Ok(groups);
             }

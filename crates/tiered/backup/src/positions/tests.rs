@@ -53,7 +53,11 @@ impl Cluster {
         let end_offsets = by_topic(ends);
         self.sources.push((names[1], end_offsets.clone()));
         let topics = end_offsets.keys().map(|id| (id.topic, 1)).collect();
-        self.ends.push(LogEnds { after: names.map(|name| (name.section, name)).into(), topics, end_offsets });
+        self.ends.push(LogEnds {
+            preceding_objects: names.map(|name| (name.section, name)).into(),
+            topics,
+            end_offsets,
+        });
         self
     }
 

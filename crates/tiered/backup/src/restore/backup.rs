@@ -76,8 +76,11 @@ impl Backup {
     ) -> Result<Self, String> {
         let claims = read_claims(bucket).await?;
         let objects = bucket.list(&all_backups(bucket.prefix())).await.map_err(|error| error.to_string())?;
-        let mut all = incarnations(bucket.prefix(), objects.iter().map(|object| object.name.as_str()));
-        if let Some(from) = from.filter(|from| !all.contains_key(from) && claims.of(*from).is_none()) {
+        let mut names_by_incarnation =
+            incarnations(bucket.prefix(), objects.iter().map(|object| object.name.as_str()));
+        if let Some(from) =
+            from.filter(|from| !names_by_incarnation.contains_key(from) && claims.claim_of(*from).is_none())
+        {
             return Err(format!("{bucket} has no backup {from}. Leave out --from to see the backups"));
         }
         let history = claims.history_of(from);
@@ -86,7 +89,7 @@ impl Backup {
         let mut chosen = None;
         for life in &incarnations {
             if chosen.is_none()
-                && let Some(names) = all.remove(life)
+                && let Some(names) = names_by_incarnation.remove(life)
             {
                 chosen = Self::read_metadata(bucket, *life, names, &mut corruption).await?;
             }
@@ -96,7 +99,7 @@ impl Backup {
         if from.is_none() {
             // Read the other backups too, because the operator must choose if one is of an unrelated cluster.
             let mut others = Vec::new();
-            for (incarnation, names) in all {
+            for (incarnation, names) in names_by_incarnation {
                 let mut ignored = Vec::new();
                 // Corruption in other backups is only reported if the owner's history has no usable backup.
                 let corruption = if chosen.is_some() { &mut ignored } else { &mut corruption };
@@ -108,7 +111,7 @@ impl Backup {
         let id = chosen.incarnation;
         // The only backup is that of an earlier owner outside the current owner's history, which the operator
         // must request explicitly.
-        if !incarnations.contains(&id) && claims.of(id).is_some() {
+        if !incarnations.contains(&id) && claims.claim_of(id).is_some() {
             return Err(format!("the bucket's owner has no backup. For an earlier cluster, add --from {id}"));
         }
         incarnations.push(id);
@@ -129,7 +132,7 @@ impl Backup {
     ) -> Result<Option<Self>, String> {
         let mut problems = Vec::new();
         for (name, is_newest) in metadata_candidates(&names) {
-            let (path, entries) = get(bucket, incarnation, name).await?;
+            let (path, entries) = download_object(bucket, incarnation, name).await?;
             match entries.and_then(|entries| Self::decode(incarnation, &entries)) {
                 Ok(backup) => {
                     if !is_newest {
@@ -157,14 +160,17 @@ impl Backup {
 
     /// Builds a minimal backup from the newest topic description that one of `incarnations` has written.
     fn from_descriptions(
-        all: &[TopicDescription],
+        descriptions: &[TopicDescription],
         incarnations: &[TopicId],
         catalog_partitions: i32,
     ) -> Option<Self> {
-        let at = |one: &&TopicDescription| {
-            topics::metadata_position(incarnations, one.incarnation, one.metadata_offset)
+        let position_of = |description: &&TopicDescription| {
+            topics::metadata_position(incarnations, description.incarnation, description.metadata_offset)
         };
-        let newest = all.iter().filter(|one| at(one).is_some()).max_by_key(at)?;
+        let newest = descriptions
+            .iter()
+            .filter(|description| position_of(description).is_some())
+            .max_by_key(position_of)?;
         Some(Self {
             incarnation: newest.incarnation,
             cluster_id: newest.cluster_id.clone(),
@@ -184,8 +190,8 @@ impl Backup {
             {
                 continue;
             }
-            let (path, entries) = get(bucket, self.incarnation, name).await?;
-            match entries.and_then(|entries| self.add(name, &entries)) {
+            let (path, entries) = download_object(bucket, self.incarnation, name).await?;
+            match entries.and_then(|entries| self.merge_broker_object(name, &entries)) {
                 Ok(()) => _ = done.insert(name.section),
                 // A `Valid` object only confirms that the metadata was still current, which affects nothing
                 // but a timestamp in the restore's summary.
@@ -209,7 +215,7 @@ impl Backup {
             else {
                 continue;
             };
-            let (path, entries) = get(bucket, self.incarnation, *name).await?;
+            let (path, entries) = download_object(bucket, self.incarnation, *name).await?;
             match entries.ok().and_then(|entries| Settings::decode(entries.first()?)) {
                 Some(settings) => self.guards.push(settings.guards),
                 None => self.corruption.push(format!("{path} is corrupt, so its settings are not compared")),
@@ -219,10 +225,10 @@ impl Backup {
     }
 
     /// Merges one broker's object: its log starts, or its confirmation that the metadata was still current.
-    fn add(&mut self, name: BackupObjectName, entries: &[Bytes]) -> Result<(), String> {
+    fn merge_broker_object(&mut self, name: BackupObjectName, entries: &[Bytes]) -> Result<(), String> {
         if matches!(name.section, BackupSection::Starts(_)) {
             for (id, remote) in contents::decode_starts(entries)? {
-                contents::raise(&mut self.starts, id, remote);
+                contents::raise_log_starts(&mut self.starts, id, remote);
             }
         } else if self.source.is_some_and(|source| entries.contains(&source.to_string().into())) {
             self.valid_until = self.valid_until.max(name.at);
@@ -298,7 +304,7 @@ fn no_backup(bucket: &Bucket, corruption: &[String]) -> String {
 
 /// Returns the full name of an object, with its entries or with an inner error if it is corrupt or missing.
 /// Fails if object storage fails or the format is newer.
-async fn get(
+async fn download_object(
     bucket: &Bucket,
     incarnation: TopicId,
     name: BackupObjectName,

@@ -80,11 +80,12 @@ impl Target {
     fn replicas_of(&self, partition: &PlacedPartition<'_>) -> Vec<NodeId> {
         let old = partition.topic.partition(partition.old_id.partition).or(partition.topic.partition(0));
         // The number of replicas besides the first node.
-        let more = old.map_or(0, |old| old.replicas.len().saturating_sub(1)).min(self.others.len());
-        let others = (0..more).map(|step| self.others[(partition.number + step) % self.others.len()]);
+        let other_replicas = old.map_or(0, |old| old.replicas.len().saturating_sub(1)).min(self.others.len());
+        let others =
+            (0..other_replicas).map(|step| self.others[(partition.number + step) % self.others.len()]);
         let mut replicas: Vec<NodeId> = std::iter::once(self.node).chain(others).collect();
         // The division makes the rotation independent of which brokers were chosen above.
-        replicas.rotate_left(partition.number / self.others.len().max(1) % (more + 1));
+        replicas.rotate_left(partition.number / self.others.len().max(1) % (other_replicas + 1));
         replicas
     }
 }
@@ -134,7 +135,11 @@ impl Plan {
     /// Returns the next id above all known producer ids. The segments are checked too, because they may come
     /// from a cluster that was restored earlier from the same backup.
     fn next_producer_id(&self) -> i64 {
-        let ids = self.tiered_logs.values().flat_map(|chain| chain.prefix.producers.iter()).map(|(id, _)| id);
+        let ids = self
+            .tiered_logs
+            .values()
+            .flat_map(|tiered_log| tiered_log.prefix.producers.iter())
+            .map(|(id, _)| id);
         // Clients can write with any producer id. An id near the limit must not use up the remaining ids.
         ids.filter(|id| *id < i64::MAX / 2).map(|id| id + 1).fold(self.image().next_producer_id, i64::max)
     }
@@ -180,7 +185,7 @@ impl Plan {
             let remote_prefix = self
                 .tiered_logs
                 .get(&partition.old_id)
-                .map(|chain| &chain.prefix)
+                .map(|tiered_log| &tiered_log.prefix)
                 .filter(|remote_prefix| remote_prefix.local_start > 0);
             let batches = match remote_prefix {
                 // A mirror topic gets the real markers from its source, or aborts its open transactions at
@@ -192,7 +197,9 @@ impl Plan {
                 None if &*partition.topic.name == REMOTE_METADATA_TOPIC => {
                     self.catalog_batches(partition, target.now)
                 }
-                None => batches(&internal.remove(&partition.old_id).unwrap_or_default(), target.now),
+                None => {
+                    pack_into_batches(&internal.remove(&partition.old_id).unwrap_or_default(), target.now)
+                }
             };
             if remote_prefix.is_some() || !batches.is_empty() {
                 target
@@ -251,20 +258,27 @@ impl Plan {
         let is_here = |id: &TopicPartitionId| {
             metadata_partition(*id, catalog.topic.partition_count()) == catalog.old_id.partition
         };
-        let live =
-            self.tiered_logs.iter().filter(|(id, _)| is_here(id)).flat_map(|(_, chain)| chain.records());
+        let live = self
+            .tiered_logs
+            .iter()
+            .filter(|(id, _)| is_here(id))
+            .flat_map(|(_, tiered_log)| tiered_log.records());
         let deleted = self.deleted.iter().filter(|(id, _)| is_here(id)).flat_map(|(_, segments)| segments);
-        let deleted = deleted.flat_map(|one| {
+        let deleted = deleted.flat_map(|segment| {
             [
-                SegmentRecord::Added(one.clone()),
-                SegmentRecord::change(one, SegmentState::DeleteStarted, one.broker, now),
+                SegmentRecord::Added(segment.clone()),
+                SegmentRecord::change(segment, SegmentState::DeleteStarted, segment.broker, now),
             ]
         });
-        let discarded =
-            self.discarded.iter().filter(|one| is_here(&one.partition)).cloned().map(SegmentRecord::Added);
+        let discarded = self
+            .discarded
+            .iter()
+            .filter(|segment| is_here(&segment.partition))
+            .cloned()
+            .map(SegmentRecord::Added);
         let entries: Vec<Entry> =
             live.chain(deleted).chain(discarded).map(|record| (None, Some(record.encode()))).collect();
-        batches(&entries, now)
+        pack_into_batches(&entries, now)
     }
 
     /// Returns the records for the coordinators' internal topics, keyed by the partition ids in the backup.
@@ -287,7 +301,7 @@ fn abort_markers(remote_prefix: &RemotePrefix, now: Millis) -> Vec<Bytes> {
 }
 
 /// Packs records into batches of about [`BATCH_BYTES`].
-fn batches(entries: &[Entry], now: Millis) -> Vec<Bytes> {
+fn pack_into_batches(entries: &[Entry], now: Millis) -> Vec<Bytes> {
     let mut batches = Vec::new();
     let mut batch = BatchBuilder::new(0);
     for (at, (key, value)) in entries.iter().enumerate() {

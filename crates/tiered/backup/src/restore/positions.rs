@@ -61,12 +61,16 @@ impl Plan {
         let mut logs = RestoredLogs::new();
         for topic in self.topics() {
             let limits = self.retention_of(topic);
-            for (id, chain) in self.tiered_logs.range(partitions_of(topic.id)) {
-                let start = chain.expiring(limits, now).end.max(chain.prefix.log_start);
-                let end = chain.prefix.local_start;
-                let aborted = chain.prefix.producers.iter().filter_map(|(_, one)| one.transaction_start());
+            for (id, tiered_log) in self.tiered_logs.range(partitions_of(topic.id)) {
+                let start = tiered_log.expiring(limits, now).end.max(tiered_log.prefix.log_start);
+                let end = tiered_log.prefix.local_start;
+                let aborted = tiered_log
+                    .prefix
+                    .producers
+                    .iter()
+                    .filter_map(|(_, producer)| producer.transaction_start());
                 let complete_until =
-                    aborted.chain(chain.gaps.iter().map(|gap| gap.start)).fold(end, Offset::min);
+                    aborted.chain(tiered_log.gaps.iter().map(|gap| gap.start)).fold(end, Offset::min);
                 logs.insert(*id, RestoredLog { start, end, complete_until, has_source_offsets: false });
             }
         }

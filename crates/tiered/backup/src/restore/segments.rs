@@ -49,7 +49,7 @@ struct PartitionToScan {
 
 /// The segments of a partition.
 struct ScannedPartition {
-    chain: RecoveredLog,
+    tiered_log: RecoveredLog,
     deleted: Vec<RemoteSegment>,
     /// Placeholders for the segments that are neither restored nor marked as deleted, and are discarded.
     discarded: Vec<RemoteSegment>,
@@ -81,16 +81,16 @@ impl Plan {
 
         let to_scan = self.partitions_to_scan(bucket, &topics).await?;
         let history = self.backup.history.clone();
-        let reads = to_scan.iter().map(|one| one.read(bucket, &history, with_deleted));
+        let reads = to_scan.iter().map(|partition| partition.read(bucket, &history, with_deleted));
         let mut reads = stream::iter(reads).buffered(PARALLEL_PARTITIONS).enumerate();
-        while let Some((at, scanned)) = reads.next().await {
+        while let Some((index, scanned)) = reads.next().await {
             let mut scanned = scanned?;
             // If the topic was deleted and later brought back with `ottla remote undelete`, it has used at
             // least this leader epoch, even if no segment shows it.
-            let undelete_epoch = descriptions.epochs.get(&to_scan[at].id.topic).copied().unwrap_or(0);
-            scanned.chain.newest_epoch = scanned.chain.newest_epoch.max(undelete_epoch);
-            self.add_partition(&to_scan[at], scanned);
-            progress(at + 1, to_scan.len());
+            let undelete_epoch = descriptions.epochs.get(&to_scan[index].id.topic).copied().unwrap_or(0);
+            scanned.tiered_log.newest_epoch = scanned.tiered_log.newest_epoch.max(undelete_epoch);
+            self.add_partition(&to_scan[index], scanned);
+            progress(index + 1, to_scan.len());
         }
         for topic in &topics {
             if !self.is_tiered(topic) {
@@ -113,8 +113,8 @@ impl Plan {
         let listings = topics.iter().map(|topic| scan::partitions(bucket, &topic.name, topic.id));
         let mut listings = stream::iter(listings).buffered(PARALLEL_READS).enumerate();
         let mut to_scan = Vec::new();
-        while let Some((at, listed)) = listings.next().await {
-            let topic = &topics[at];
+        while let Some((index, listed)) = listings.next().await {
+            let topic = &topics[index];
             let mut count = topic.partition_count();
             for partition in listed? {
                 if partition - topic.partition_count() < MAX_NEW_PARTITIONS {
@@ -135,10 +135,11 @@ impl Plan {
     }
 
     fn add_partition(&mut self, to_scan: &PartitionToScan, scanned: ScannedPartition) {
-        let ScannedPartition { chain, deleted, discarded, foreign, last_unowned_copy, corruption } = scanned;
+        let ScannedPartition { tiered_log, deleted, discarded, foreign, last_unowned_copy, corruption } =
+            scanned;
         self.last_unowned_copy = self.last_unowned_copy.max(last_unowned_copy);
         let name = format!("{}-{}", to_scan.topic.name, to_scan.id.partition);
-        let replaced = chain.replaced();
+        let replaced = tiered_log.replaced();
         for (count, why) in [
             (foreign, "that another cluster has written"),
             (replaced, "with records that a later leader has replaced"),
@@ -149,7 +150,7 @@ impl Plan {
             }
         }
         self.corruption.extend(corruption);
-        self.tiered_logs.insert(to_scan.id, chain);
+        self.tiered_logs.insert(to_scan.id, tiered_log);
         self.deleted.insert(to_scan.id, deleted);
         self.discarded.extend(discarded);
     }
@@ -157,7 +158,8 @@ impl Plan {
     /// Enables tiering for a topic that has remote records although its restored config does not enable it. A
     /// missing setting is not taken as permission to discard those records.
     fn reconcile_untiered(&mut self, topic: &Topic) {
-        let has_records = self.tiered_logs.range(partitions_of(topic.id)).any(|(_, chain)| chain.bytes > 0);
+        let has_records =
+            self.tiered_logs.range(partitions_of(topic.id)).any(|(_, tiered_log)| tiered_log.bytes > 0);
         if has_records && !self.config_of(topic).cleanup_compact {
             set_config(&mut self.backup.image, &topic.name, "remote.storage.enable", Some("true"));
             return;
@@ -191,21 +193,27 @@ impl PartitionToScan {
         let remote = scanned.start_after_marked(self.remote.start)..self.remote.end;
         let remote = if with_deleted && !scanned.intact.is_empty() { 0..0 } else { remote };
         // Intact segments that do not become part of the log are discarded.
-        let mut lost: BTreeSet<_> = scanned.intact.iter().map(|one| one.id).collect();
-        let (chain, problems) = scan::chain(bucket, scanned.intact, remote).await?;
-        for restored in &chain.segments {
-            lost.remove(&restored.id);
+        let mut to_discard: BTreeSet<_> = scanned.intact.iter().map(|segment| segment.id).collect();
+        let (tiered_log, problems) = scan::recover_log(bucket, scanned.intact, remote).await?;
+        for restored in &tiered_log.segments {
+            to_discard.remove(&restored.id);
         }
         // A corrupt segment before the restored end can still be replaced with an intact copy. Later ones are
         // discarded, because new records will reuse their offsets.
         let corrupt = scanned.corrupt.iter().map(|(objects, _)| objects);
-        lost.extend(corrupt.filter(|one| one.base >= chain.prefix.local_start).map(|one| one.id));
-        let lost = listed.iter().filter(|one| lost.contains(&one.id));
+        to_discard.extend(
+            corrupt.filter(|segment| segment.base >= tiered_log.prefix.local_start).map(|segment| segment.id),
+        );
+        let to_discard = listed.iter().filter(|segment| to_discard.contains(&segment.id));
         Ok(ScannedPartition {
-            discarded: lost
-                .map(|one| one.discarded_placeholder(Arc::clone(&self.topic.name), self.id))
+            discarded: to_discard
+                .map(|segment| segment.discarded_placeholder(Arc::clone(&self.topic.name), self.id))
                 .collect(),
-            chain: if with_deleted && chain.bytes > 0 { chain.with_deleted_records() } else { chain },
+            tiered_log: if with_deleted && tiered_log.bytes > 0 {
+                tiered_log.with_deleted_records()
+            } else {
+                tiered_log
+            },
             deleted: scanned.marked,
             foreign: scanned.foreign.len(),
             last_unowned_copy: scanned.last_unowned_copy,

@@ -38,8 +38,8 @@ impl Plan {
         limits: RetentionLimits,
         now: Millis,
     ) -> Vec<(i32, Range<Offset>)> {
-        let chains = self.tiered_logs.range(partitions_of(topic.id));
-        let all = chains.map(|(id, chain)| (id.partition, chain.expiring(limits, now)));
+        let tiered_logs = self.tiered_logs.range(partitions_of(topic.id));
+        let all = tiered_logs.map(|(id, tiered_log)| (id.partition, tiered_log.expiring(limits, now)));
         all.filter(|(_, offsets)| !offsets.is_empty()).collect()
     }
 }

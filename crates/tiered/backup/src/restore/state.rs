@@ -57,7 +57,7 @@ impl Plan {
     /// A message with the remedy, if the bucket fails.
     pub fn store_ceilings<'a>(&'a self, bucket: &'a Bucket) -> LocalBoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let needed = Ceiling::all_of(self.image().configs.broker_default())?;
+            let needed = Ceiling::needed_for(self.image().configs.broker_default())?;
             ceilings::put(bucket, &(&needed - &self.backup.ceilings)).await
         })
     }
@@ -66,7 +66,7 @@ impl Plan {
     /// registry was in use.
     pub(super) fn skip_schema_ids(&mut self) -> Result<(), UnreadableState> {
         let defaults = self.image().configs.broker_default().clone();
-        let has_registry = !Ceiling::all_of(&defaults)?.is_empty()
+        let has_registry = !Ceiling::needed_for(&defaults)?.is_empty()
             || self.config.schema_registry.is_on()
             || self.image().topic(SchemaRegistryConfig::TOPIC).is_some()
             || !self.backup.ceilings.is_empty();

@@ -19,8 +19,8 @@ impl Plan {
         let mut lines =
             vec![format!("Cluster {}, from backup {}", self.backup.cluster_id, self.backup.incarnation)];
         for topic in &tiered {
-            let chains = self.tiered_logs.range(partitions_of(topic.id));
-            lines.extend(chains.map(|(id, chain)| partition_line(topic, *id, chain)));
+            let tiered_logs = self.tiered_logs.range(partitions_of(topic.id));
+            lines.extend(tiered_logs.map(|(id, tiered_log)| partition_line(topic, *id, tiered_log)));
         }
         lines.extend(self.compacted_logs.lines());
         lines.extend(self.totals(tiered.len()));
@@ -35,8 +35,8 @@ impl Plan {
 
     fn totals(&self, topics: usize) -> Vec<String> {
         let security = &self.image().security;
-        let bytes: u64 = self.tiered_logs.values().map(|chain| chain.bytes).sum();
-        let newest = || self.tiered_logs.values().filter_map(|chain| chain.newest_record);
+        let bytes: u64 = self.tiered_logs.values().map(|tiered_log| tiered_log.bytes).sum();
+        let newest = || self.tiered_logs.values().filter_map(|tiered_log| tiered_log.newest_record);
         let records = newest().min().zip(newest().max()).map_or_else(String::new, |(first, last)| {
             match [first, last].map(format_time) {
                 [first, last] if first == last => format!(". They end at {last}"),
@@ -133,8 +133,9 @@ impl Plan {
         losses.extend(self.compacted_logs.losses());
         losses.extend(self.left_out.iter().cloned());
         let brokers = target.others.len() + 1;
-        let has_more = |topic: &Topic| topic.partitions.iter().any(|one| one.replicas.len() > brokers);
-        let reduced = self.topics().into_iter().filter(|topic| has_more(topic)).count();
+        let has_too_many_replicas =
+            |topic: &Topic| topic.partitions.iter().any(|one| one.replicas.len() > brokers);
+        let reduced = self.topics().into_iter().filter(|topic| has_too_many_replicas(topic)).count();
         if reduced > 0 {
             losses.push(format!(
                 "the replication factor of {reduced} topics, which is now {brokers}. See --brokers"
@@ -148,15 +149,15 @@ impl Plan {
     }
 }
 
-fn partition_line(topic: &Topic, id: TopicPartitionId, chain: &RecoveredLog) -> String {
+fn partition_line(topic: &Topic, id: TopicPartitionId, tiered_log: &RecoveredLog) -> String {
     let name = format!("{}-{}", topic.name, id.partition);
-    let remote_prefix = &chain.prefix;
-    match chain.newest_record.map(format_time) {
+    let remote_prefix = &tiered_log.prefix;
+    match tiered_log.newest_record.map(format_time) {
         None => format!("  {name}: no records, continues at offset {}", remote_prefix.local_start),
         Some(time) => {
             let first = remote_prefix.log_start;
             let last = remote_prefix.local_start - 1;
-            format!("  {name}: offsets {first} to {last}, {} bytes, up to {time}", chain.bytes)
+            format!("  {name}: offsets {first} to {last}, {} bytes, up to {time}", tiered_log.bytes)
         }
     }
 }

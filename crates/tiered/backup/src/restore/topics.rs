@@ -94,34 +94,46 @@ impl Plan {
     pub(super) fn merge_topics(&mut self, topic_descriptions: &TopicDescriptions, with_deleted: bool) {
         let TopicDescriptions { intact, corrupt, deleted, .. } = topic_descriptions;
         let incarnations = self.backup.incarnations.clone();
-        let backup_at =
+        let backup_position =
             metadata_position(&incarnations, self.backup.incarnation, self.image().position.offset);
-        let at =
-            |one: &TopicDescription| metadata_position(&incarnations, one.incarnation, one.metadata_offset);
+        let position_of = |description: &TopicDescription| {
+            metadata_position(&incarnations, description.incarnation, description.metadata_offset)
+        };
         // Only descriptions that were written by the backup's incarnation or its ancestors count.
-        let mut own: Vec<&TopicDescription> = intact.iter().filter(|one| at(one).is_some()).collect();
+        let mut candidates: Vec<&TopicDescription> =
+            intact.iter().filter(|description| position_of(description).is_some()).collect();
         // A topic may have been deleted and recreated, so several descriptions can have the same name. The
         // first one to be applied keeps the name, so put live topics before deleted ones, and newer before
         // older.
-        own.sort_by_key(|one| (deleted.contains(&one.id), Reverse(at(one))));
-        let mut newer: BTreeMap<TopicId, &TopicDescription> = BTreeMap::new();
-        for one in own.into_iter().filter(|one| with_deleted || !deleted.contains(&one.id)) {
+        candidates.sort_by_key(|description| {
+            (deleted.contains(&description.id), Reverse(position_of(description)))
+        });
+        let mut applied: BTreeMap<TopicId, &TopicDescription> = BTreeMap::new();
+        for description in
+            candidates.into_iter().filter(|description| with_deleted || !deleted.contains(&description.id))
+        {
             // A description is applied if no topic has its name, if it is newer than the metadata backup, or
             // if the topic with that name is deleted. A deleted topic never displaces another, live one.
-            let wins = self.image().topic(&one.name).is_none_or(|same_name| {
-                let is_newer = at(one) > backup_at && (same_name.id == one.id || !deleted.contains(&one.id));
-                let is_gone = same_name.id != one.id && deleted.contains(&same_name.id);
+            let wins = self.image().topic(&description.name).is_none_or(|same_name| {
+                let is_newer = position_of(description) > backup_position
+                    && (same_name.id == description.id || !deleted.contains(&description.id));
+                let is_gone = same_name.id != description.id && deleted.contains(&same_name.id);
                 // A description that this loop has already applied is never displaced.
-                !newer.contains_key(&same_name.id) && (is_newer || is_gone)
+                !applied.contains_key(&same_name.id) && (is_newer || is_gone)
             });
             // Skip the description if the metadata has its topic id under another name.
-            if wins && self.image().topic_by_id(one.id).is_none_or(|known| *known.name == *one.name) {
-                if self.image().topic_by_id(one.id).is_none() {
-                    self.added_topics.push(one.name.clone());
-                    self.backup.guards.push(one.guards.clone());
+            if wins
+                && self
+                    .image()
+                    .topic_by_id(description.id)
+                    .is_none_or(|known| *known.name == *description.name)
+            {
+                if self.image().topic_by_id(description.id).is_none() {
+                    self.added_topics.push(description.name.clone());
+                    self.backup.guards.push(description.guards.clone());
                 }
-                put_topic(&mut self.backup.image, one);
-                newer.insert(one.id, one);
+                put_topic(&mut self.backup.image, description);
+                applied.insert(description.id, description);
             }
         }
         for id in deleted.iter().filter(|id| !with_deleted && !incarnations.contains(id)) {
@@ -133,20 +145,22 @@ impl Plan {
                 self.corruption.push(why.clone());
             }
         }
-        self.keep_settings(&newer);
+        self.keep_settings(&applied);
     }
 
     /// Turns each default that a topic inherited into a topic override, if this node has a different default.
     fn keep_settings(&mut self, topic_descriptions: &BTreeMap<TopicId, &TopicDescription>) {
         // Returns those inherited values for which this node has a different default.
-        let changed = |inherited: &Values| {
+        let differing_defaults = |inherited: &Values| {
             preserved_topic_configs::topic_configs(&Values::new(), inherited, &self.config.layers)
         };
-        let of_backup = changed(&self.backup.settings.inherited);
+        let backup_defaults = differing_defaults(&self.backup.settings.inherited);
         let before = self.backup.image.clone();
         for topic in before.topics.iter().filter(|topic| &*topic.name != REMOTE_METADATA_TOPIC) {
-            let of_topic = topic_descriptions.get(&topic.id).map(|one| changed(&one.inherited));
-            for (key, value) in of_topic.as_ref().unwrap_or(&of_backup) {
+            let topic_defaults = topic_descriptions
+                .get(&topic.id)
+                .map(|description| differing_defaults(&description.inherited));
+            for (key, value) in topic_defaults.as_ref().unwrap_or(&backup_defaults) {
                 if before.configs.topic_value(&topic.name, key).is_none() {
                     set_config(&mut self.backup.image, &topic.name, key, Some(value));
                     self.kept_defaults.insert(format!("{key}={value}"));
@@ -216,8 +230,8 @@ fn put_topic(image: &mut Image, topic: &TopicDescription) {
     // the restored metadata, no command could make it writable, so its mirror state is removed here. State
     // that this version cannot read is kept for a newer one.
     let configs = image.topic_config(&topic.name);
-    if let Ok(Some(copy)) = TOPIC.get(configs)
-        && !MIRRORS.at(copy.name).is_set(image.configs.broker_default())
+    if let Ok(Some(mirror_state)) = TOPIC.get(configs)
+        && !MIRRORS.at(mirror_state.name).is_set(image.configs.broker_default())
         && let Ok(deletions) = release(configs)
     {
         deletions.iter().for_each(|write| set_config(image, &topic.name, &write.key, None));

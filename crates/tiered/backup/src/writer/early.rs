@@ -42,7 +42,7 @@ pub(super) struct UrgentMetadata {
 }
 
 impl UrgentMetadata {
-    pub(super) fn of(image: &Image) -> Self {
+    pub(super) fn from_image(image: &Image) -> Self {
         let topics = [OFFSETS_TOPIC, SHARE_STATE_TOPIC, REMOTE_METADATA_TOPIC];
         Self {
             security: Arc::clone(&image.security),
@@ -52,14 +52,14 @@ impl UrgentMetadata {
     }
 
     fn differs_from(&self, image: &Image) -> bool {
-        let now = Self::of(image);
+        let now = Self::from_image(image);
         !Arc::ptr_eq(&self.security, &now.security)
             || self.has_topics != now.has_topics
             || self.writer_epoch != now.writer_epoch
     }
 
     /// True if `image` has a change of ACLs or users, whose client may be waiting for the backup.
-    fn is_awaited(&self, image: &Image) -> bool {
+    fn has_access_change(&self, image: &Image) -> bool {
         !same_acls_and_users(&self.security, &image.security)
     }
 }
@@ -89,8 +89,9 @@ pub(super) async fn store_until_round(
         }
         let waiting = first_commits.take();
         let image = deps.image.get();
-        let has_changed = std::mem::replace(&mut seen, UrgentMetadata::of(&image)).differs_from(&image);
-        let stores = Box::pin(store(deps, state, &waiting.shards, has_changed));
+        let has_changed =
+            std::mem::replace(&mut seen, UrgentMetadata::from_image(&image)).differs_from(&image);
+        let stores = Box::pin(store_urgent_changes(deps, state, &waiting.shards, has_changed));
         let stored = run_while(|| deps.replicas.has_session(), stores).await;
         changes += waiting.shards.len() + usize::from(has_changed);
         let is_flood = changes >= PROMPT_CHANGES;
@@ -103,14 +104,14 @@ pub(super) async fn store_until_round(
         drop(waiting);
         sleep_until(next_round.min(Instant::now() + PAUSE)).await;
         if is_flood {
-            let is_awaited = images.until(|image| seen.is_awaited(image));
+            let is_awaited = images.until(|image| seen.has_access_change(image));
             let _ = timeout_at(next_round.min(Instant::now() + LONG_PAUSE), is_awaited).await;
         }
     }
 }
 
 /// Stores the positions of these shards, and the metadata if it `has_changed`.
-async fn store(
+async fn store_urgent_changes(
     deps: &BackupDependencies,
     state: &mut WriterState,
     shards: &BTreeSet<i32>,

@@ -32,37 +32,38 @@ impl Round<'_> {
     /// object's name and the hash of the entries.
     pub(super) async fn store(
         &self,
-        part: BackupSection,
+        section: BackupSection,
         epoch: LeaderEpoch,
         entries: Vec<Bytes>,
     ) -> Result<(BackupObjectName, u64), String> {
-        self.store_unless(self.previously_written.get(&part).copied(), part, epoch, entries).await
+        self.store_unless_unchanged(self.previously_written.get(&section).copied(), section, epoch, entries)
+            .await
     }
 
     /// Writes a section, unless the object `previous` is the newest, is intact, and has the same hash.
-    pub(super) async fn store_unless(
+    pub(super) async fn store_unless_unchanged(
         &self,
         previous: Option<(BackupObjectName, u64)>,
-        part: BackupSection,
+        section: BackupSection,
         epoch: LeaderEpoch,
         entries: Vec<Bytes>,
     ) -> Result<(BackupObjectName, u64), String> {
         // Skip the first entry of the metadata. It has the metadata offset, which also grows with changes
         // that are not backed up, such as those of an ISR.
-        let compared = &entries[usize::from(part.is_metadata())..];
+        let compared = &entries[usize::from(section.is_metadata())..];
         let mut hasher = DefaultHasher::new();
         block_in_place_if(entries.len() > MANY_ENTRIES, || compared.hash(&mut hasher));
         let hash = hasher.finish();
-        let epoch = self.winning_epoch(part, epoch).await?;
+        let epoch = self.winning_epoch(section, epoch).await?;
         // An unchanged object is reused. Every `READ_BACK_ROUNDS` rounds, it must also prove to be intact.
         if let Some((name, previous_hash)) = previous
             && previous_hash == hash
-            && self.listed.newest_in(part, epoch) == Some(name)
+            && self.listed.newest_in(section, epoch) == Some(name)
             && (!self.number.is_multiple_of(READ_BACK_ROUNDS) || self.read(name).await?.is_some())
         {
             return Ok((name, hash));
         }
-        let name = self.put(part, epoch, &entries).await?;
+        let name = self.put(section, epoch, &entries).await?;
         match self.read(name).await? {
             Some(_) => Ok((name, hash)),
             None => Err(format!("{} is missing or corrupt right after its upload", self.path(&name))),
@@ -79,9 +80,9 @@ impl Round<'_> {
     ///   objects that a broker keeps up to date.
     /// - The cluster's metadata was rolled back. This broker must then adopt the higher epoch, or its objects
     ///   would never become current.
-    async fn winning_epoch(&self, part: BackupSection, epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
-        let own = self.previously_written.get(&part).map(|(name, _)| *name);
-        let higher = match self.listed.writer_epoch(part, epoch, own) {
+    async fn winning_epoch(&self, section: BackupSection, epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
+        let own = self.previously_written.get(&section).map(|(name, _)| *name);
+        let higher = match self.listed.writer_epoch(section, epoch, own) {
             WriterEpoch::Certain(epoch) => return Ok(epoch),
             WriterEpoch::Contested(higher) => higher,
         };
@@ -89,7 +90,7 @@ impl Round<'_> {
         for broker in brokers {
             if broker != self.deps.replicas.node()
                 && let Some(valid) = self.listed.newest(BackupSection::Valid(broker))
-                && may_maintain(self.read(valid).await?.as_deref(), part)
+                && may_maintain(self.read(valid).await?.as_deref(), section)
             {
                 return Ok(epoch);
             }
@@ -128,7 +129,7 @@ impl Round<'_> {
     /// Deletes the old generations of the written sections. Objects with a newer format are kept, and cause
     /// an error.
     pub(super) async fn delete_replaced(&self, state: &WriterState) -> Result<(), String> {
-        let written = |part| state.written.get(&part).map(|(name, _)| *name);
+        let written = |section| state.written.get(&section).map(|(name, _)| *name);
         let mut result = Ok(());
         let mut paths = Vec::new();
         for old in self.listed.replaced(&written) {
@@ -149,16 +150,16 @@ impl Round<'_> {
     /// Writes the next object of a section, unless it would hide one with a newer format.
     pub(super) async fn put(
         &self,
-        part: BackupSection,
+        section: BackupSection,
         epoch: LeaderEpoch,
         entries: &[Bytes],
     ) -> Result<BackupObjectName, String> {
-        if let Some(newest) = self.listed.newest(part)
-            && self.previously_written.get(&part).is_none_or(|(own, _)| *own != newest)
+        if let Some(newest) = self.listed.newest(section)
+            && self.previously_written.get(&section).is_none_or(|(own, _)| *own != newest)
         {
             self.check_format(newest).await?;
         }
-        let name = self.listed.next_name(part, epoch, self.at);
+        let name = self.listed.next_name(section, epoch, self.at);
         let object = block_in_place_if(entries.len() > MANY_ENTRIES, || name.encode(entries))?;
         self.deps.bucket.put(&self.path(&name), object).await.map_err(|error| error.to_string())?;
         Ok(name)

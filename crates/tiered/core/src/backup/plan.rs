@@ -7,7 +7,7 @@
 //! value was compacted away.
 //!
 //! A series is never compacted, so the leader begins a new one when it gets too old or too large, and also
-//! when the log no longer matches it. See [`SeriesSummary::step`].
+//! when the log no longer matches it. See [`SeriesSummary::next_step`].
 
 use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, Offset};
@@ -48,7 +48,7 @@ impl LogState {
 /// restored from the backup before it leads. A higher leader epoch takes precedence over a higher end offset.
 /// `is_incomplete` is true if the log has lost files, so that it is behind even if both end at the same
 /// offset.
-pub fn is_behind(log: &Lineage, is_incomplete: bool, last: &ChunkName) -> bool {
+pub fn is_log_behind_backup(log: &Lineage, is_incomplete: bool, last: &ChunkName) -> bool {
     let Lineage { log_start, log_end, .. } = *log;
     let order = match log.epochs.epoch_of(log_end - 1) {
         Some(epoch) if last.last_epoch >= 0 => (epoch, log_end).cmp(&(last.last_epoch, last.end)),
@@ -87,12 +87,12 @@ pub struct SeriesSummary {
 
 impl SeriesSummary {
     /// Summarizes the consecutive chunks of a series. `None` if there are none.
-    pub fn of(chain: &[StoredChunk]) -> Option<Self> {
-        chain.iter().fold(None, |summary, stored| Some(Self::after(summary, stored)))
+    pub fn from_chunks(chain: &[StoredChunk]) -> Option<Self> {
+        chain.iter().fold(None, |summary, stored| Some(Self::with_chunk(summary, stored)))
     }
 
     /// Returns the summary after one more chunk.
-    pub fn after(before: Option<Self>, stored: &StoredChunk) -> Self {
+    pub fn with_chunk(before: Option<Self>, stored: &StoredChunk) -> Self {
         let StoredChunk { chunk, size, modified } = *stored;
         let before =
             before.unwrap_or(Self { last: chunk, weight: 0, begun: modified, restore_point_at: None });
@@ -105,7 +105,7 @@ impl SeriesSummary {
     }
 
     /// Returns the next step of the leader with this log.
-    pub fn step(&self, log: &LogState, now: Millis) -> BackupStep {
+    pub fn next_step(&self, log: &LogState, now: Millis) -> BackupStep {
         let Lineage { log_start, log_end, .. } = log.lineage;
         let last = &self.last;
         let has_new_start = log_start > last.log_start;

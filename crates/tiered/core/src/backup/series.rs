@@ -60,10 +60,10 @@ impl Series {
         debug_assert!(all.iter().all(|it| it.chunk.series == all[0].chunk.series), "there is one series");
         // The chunks that can be reached from a first chunk, by their index and end offset.
         let mut reached: HashMap<(u32, Offset), StoredChunk> = HashMap::new();
-        let before = |chunk: &ChunkName| chunk.index.checked_sub(1).map(|index| (index, chunk.from));
+        let predecessor_key = |chunk: &ChunkName| chunk.index.checked_sub(1).map(|index| (index, chunk.from));
         let mut has_gap = false;
         for stored in all {
-            if before(&stored.chunk).is_none_or(|key| reached.contains_key(&key)) {
+            if predecessor_key(&stored.chunk).is_none_or(|key| reached.contains_key(&key)) {
                 reached.insert((stored.chunk.index, stored.chunk.end), *stored);
             } else {
                 has_gap = true;
@@ -72,7 +72,7 @@ impl Series {
         let newest = reached
             .values()
             .max_by_key(|StoredChunk { chunk, .. }| (chunk.last_epoch, chunk.end, chunk.index));
-        let backwards = std::iter::successors(newest, |stored| reached.get(&before(&stored.chunk)?));
+        let backwards = std::iter::successors(newest, |stored| reached.get(&predecessor_key(&stored.chunk)?));
         let mut chain: Vec<StoredChunk> = backwards.copied().collect();
         chain.reverse();
         Self { id: all[0].chunk.series, all: all.to_vec(), chain, has_gap, is_kept }
@@ -105,10 +105,12 @@ pub fn obsolete(all: &[Series], now: Millis, grace_ms: i64) -> Vec<ChunkName> {
     let Some((newest, _)) = usable.next() else { return Vec::new() };
     // The most recent series, apart from the newest, that has been usable for a whole grace period. Only
     // series before it are deleted.
-    let Some((kept, _)) = usable.find(|(_, since)| now >= since.plus(grace_ms)) else { return Vec::new() };
+    let Some((fallback, _)) = usable.find(|(_, since)| now >= since.plus(grace_ms)) else {
+        return Vec::new();
+    };
     let end = newest.written_end();
     let replaced =
-        all.iter().filter(|series| series.id < kept.id && !series.is_kept && series.written_end() <= end);
+        all.iter().filter(|series| series.id < fallback.id && !series.is_kept && series.written_end() <= end);
     replaced.flat_map(|series| series.all.iter().map(|stored| stored.chunk)).collect()
 }
 

@@ -6,7 +6,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
 use super::{
     chunk::ChunkName,
-    plan::{BackupStep, LogState, MAX_AGE_MS, SeriesSummary, is_behind},
+    plan::{BackupStep, LogState, MAX_AGE_MS, SeriesSummary, is_log_behind_backup},
     series::{Series, StoredChunk, UnusedSince, obsolete, restorable, unused_objects},
 };
 use crate::sweep::GracePeriod;
@@ -26,7 +26,7 @@ fn ends(chain: &[StoredChunk]) -> Vec<Offset> {
 }
 
 fn tip(name: &str) -> SeriesSummary {
-    SeriesSummary::of(&series(&[name])[0].chain).expect("has a chunk")
+    SeriesSummary::from_chunks(&series(&[name])[0].chain).expect("has a chunk")
 }
 
 fn log(log_start: Offset, log_end: Offset, epochs: &[(LeaderEpoch, Offset)]) -> LogState {
@@ -118,9 +118,12 @@ fn continues_series_only_when_log_has_its_history() {
         (log(0, 9, &[(3, 0)]), BackupStep::RenewAfterLoss),
         (log(0, 0, &[(4, 0)]), BackupStep::Preserve),
     ] {
-        assert_eq!(tip(FIRST).step(&log, Millis(0)), step, "{log:?}");
+        assert_eq!(tip(FIRST).next_step(&log, Millis(0)), step, "{log:?}");
     }
-    assert_eq!(tip("1.0.3.0.-1.7.7.7.whole").step(&log(7, 7, &[(3, 7)]), Millis(0)), BackupStep::UpToDate);
+    assert_eq!(
+        tip("1.0.3.0.-1.7.7.7.whole").next_step(&log(7, 7, &[(3, 7)]), Millis(0)),
+        BackupStep::UpToDate
+    );
 }
 
 #[test]
@@ -135,17 +138,17 @@ fn restores_log_only_when_backup_has_more() {
         (log(0, 5, &[(4, 0)]), false, false),
         (log(10, 20, &[(2, 10)]), false, false),
     ] {
-        assert_eq!(is_behind(&log.lineage, is_incomplete, &tip(FIRST).last), expected, "{log:?}");
+        assert_eq!(is_log_behind_backup(&log.lineage, is_incomplete, &tip(FIRST).last), expected, "{log:?}");
     }
 }
 
 #[test]
 fn renews_series_when_it_is_old_or_outweighs_the_log() {
     let small = log(0, 10, &[(3, 0)]);
-    assert_eq!(tip(FIRST).step(&small, Millis(MAX_AGE_MS)), BackupStep::Renew);
-    let long = SeriesSummary::of(&[series(&[FIRST])[0].chain[0]; 100]).expect("has chunks");
-    assert_eq!(long.step(&small, Millis(0)), BackupStep::Renew);
-    assert_eq!(long.step(&LogState { size: 1 << 30, ..small }, Millis(0)), BackupStep::UpToDate);
+    assert_eq!(tip(FIRST).next_step(&small, Millis(MAX_AGE_MS)), BackupStep::Renew);
+    let long = SeriesSummary::from_chunks(&[series(&[FIRST])[0].chain[0]; 100]).expect("has chunks");
+    assert_eq!(long.next_step(&small, Millis(0)), BackupStep::Renew);
+    assert_eq!(long.next_step(&LogState { size: 1 << 30, ..small }, Millis(0)), BackupStep::UpToDate);
 }
 
 #[test]

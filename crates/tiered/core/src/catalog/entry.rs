@@ -82,11 +82,12 @@ impl Entry {
     /// the segment. That leader had already forgotten the aborted transactions before that offset, so the
     /// earlier records must not be served, even by a replica that has not yet learned of their deletion.
     pub(super) fn usable_start(&self, log: &Lineage) -> Offset {
-        let first = |epochs: &[(LeaderEpoch, Offset)]| epochs.first().map(|(_, start)| *start);
+        let first_epoch_start = |epochs: &[(LeaderEpoch, Offset)]| epochs.first().map(|(_, start)| *start);
         // The lowest offset that the log could read from this segment. The segment's first epoch restricts
         // reads only if it begins later than that.
-        let needed = first(log.epochs.entries()).unwrap_or(0).max(log.log_start).max(self.offsets.start);
-        self.with_epochs(first).filter(|start| *start > needed).unwrap_or(self.offsets.start)
+        let needed =
+            first_epoch_start(log.epochs.entries()).unwrap_or(0).max(log.log_start).max(self.offsets.start);
+        self.with_epochs(first_epoch_start).filter(|start| *start > needed).unwrap_or(self.offsets.start)
     }
 
     /// See [`RemoteSegment::shared_end`].

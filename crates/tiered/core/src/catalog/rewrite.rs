@@ -100,10 +100,16 @@ impl Rewrite {
 
     /// Returns the records with which `broker` rewrites the next `count` items, in their current state in
     /// `catalog`.
-    pub fn step(&self, catalog: &Catalog, count: usize, broker: NodeId, now: Millis) -> Vec<SegmentRecord> {
+    pub fn step_records(
+        &self,
+        catalog: &Catalog,
+        count: usize,
+        broker: NodeId,
+        now: Millis,
+    ) -> Vec<SegmentRecord> {
         let mut records = Vec::new();
         for (partition, item) in self.0.iter().take(count) {
-            let segments = catalog.of(*partition);
+            let segments = catalog.segments_of(*partition);
             // `Added` alone leaves a segment in `CopyStarted`, so only later states need a record of their
             // own.
             let (segment, states) = match *item {
@@ -125,7 +131,7 @@ impl Rewrite {
         records
     }
 
-    /// Records that the [`step`](Self::step) with `count` items has been written to the log.
+    /// Records that the [`step_records`](Self::step_records) with `count` items has been written to the log.
     pub fn advance(&mut self, count: usize) {
         self.0.drain(..count.min(self.0.len()));
     }

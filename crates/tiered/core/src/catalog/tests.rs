@@ -93,7 +93,7 @@ proptest! {
     #[test]
     fn has_same_contents_when_rewritten_among_changes(mut log in histories(), mut later in histories()) {
         let contents = |log: &[SegmentRecord], from| {
-            let segments = replay(log, from).of(segment(0).partition).clone();
+            let segments = replay(log, from).segments_of(segment(0).partition).clone();
             (Vec::from_iter(segments.all()), segments.deleted_end())
         };
         // Brokers add each segment only once.
@@ -104,7 +104,7 @@ proptest! {
         let mut later = later.into_iter();
         while !rewrite.is_done() {
             log.extend(later.next());
-            let step = rewrite.step(&replay(&log, 0), 1, 1, Millis(0));
+            let step = rewrite.step_records(&replay(&log, 0), 1, 1, Millis(0));
             log.extend(step.iter().flat_map(|record| SegmentRecord::decode(&record.encode()).expect("is valid")));
             rewrite.advance(1);
             prop_assert!(!rewrite.is_done() || contents(&log, start) == contents(&log, 0));
@@ -119,9 +119,9 @@ proptest! {
         let whole = replay(&records, 0);
         let trimmed = replay(&records, whole.first_needed());
         let partition = segment(0).partition;
-        prop_assert_eq!(&trimmed.of(partition).lists, &whole.of(partition).lists);
+        prop_assert_eq!(&trimmed.segments_of(partition).lists, &whole.segments_of(partition).lists);
         // A duplicate record can show that the upload of a deleted segment was finished after all.
-        prop_assert!(trimmed.of(partition).deleted_end() >= whole.of(partition).deleted_end());
+        prop_assert!(trimmed.segments_of(partition).deleted_end() >= whole.segments_of(partition).deleted_end());
     }
 }
 
@@ -129,7 +129,7 @@ proptest! {
 fn returns_same_segment_when_it_was_packed() {
     for number in 0..6 {
         let catalog = replay(&[record(number, CopyStarted), record(number, DeleteStarted)], 0);
-        let deleting: Vec<_> = catalog.of(segment(0).partition).deleting().collect();
+        let deleting: Vec<_> = catalog.segments_of(segment(0).partition).deleting().collect();
         assert_eq!(deleting, [Arc::new(segment(number))]);
     }
 }
@@ -139,8 +139,9 @@ fn frees_memory_and_records_when_segments_are_deleted() {
     let states = [CopyStarted, CopyFinished, DeleteStarted, DeleteFinished];
     let records = states.map(|state| (0..1000).map(|number| record(number, state)).collect::<Vec<_>>());
     let partition = segment(0).partition;
-    let bytes =
-        |catalog: &Catalog| -> usize { catalog.of(partition).lists.iter().map(Entries::memory).sum() };
+    let bytes = |catalog: &Catalog| -> usize {
+        catalog.segments_of(partition).lists.iter().map(Entries::memory).sum()
+    };
     assert!(bytes(&replay(&records[..3].concat(), 0)) < 100_000);
     let mut catalog = replay(&records.concat(), 0);
     assert_eq!(bytes(&catalog), 0);

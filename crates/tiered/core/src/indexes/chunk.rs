@@ -113,10 +113,10 @@ impl Chunks {
 
     /// Divides the segment into aligned windows of `bytes`, and returns the number of the first chunk that
     /// begins in a later window than chunk `first`. Returns the number of chunks if there is none.
-    pub fn end_of_run(&self, first: usize, bytes: u64) -> usize {
-        let run = |boundary: &ChunkBoundary| u64::from(boundary.position) / bytes.max(1);
+    pub fn end_of_window(&self, first: usize, bytes: u64) -> usize {
+        let window_of = |boundary: &ChunkBoundary| u64::from(boundary.position) / bytes.max(1);
         self.boundaries[..self.count()]
-            .partition_point(|boundary| run(boundary) <= run(&self.boundaries[first]))
+            .partition_point(|boundary| window_of(boundary) <= window_of(&self.boundaries[first]))
     }
 
     /// Returns the offset in the index entry of each chunk from the second on.

@@ -88,7 +88,7 @@ struct IndexLocation {
 }
 
 impl SegmentIndexes {
-    pub(super) fn of(layout: &IndexSizes) -> Self {
+    pub(super) fn from_sizes(layout: &IndexSizes) -> Self {
         let mut end = 0;
         let [offset, timestamp, producer_snapshot, leader_epoch, aborted] = layout.sizes().map(|size| {
             let position = end;
@@ -160,7 +160,7 @@ struct TopicPartition {
 }
 
 impl Metadata {
-    pub(super) fn of(
+    pub(super) fn from_segment(
         segment: &RemoteSegment,
         checksums: Option<IndexChecksums>,
         generation: Option<Generation>,

@@ -18,7 +18,7 @@ use ottla_replica_core::PendingLeaderLog;
 use ottla_storage_core::{Lineage, RemotePrefix};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use super::{PendingLeaderStep, gap_with_local_records, next_step, position, segment_before};
+use super::{PendingLeaderStep, gap_with_local_records, last_epoch_and_end, next_step, segment_before};
 use crate::{
     PartitionSegments, RemoteSegment, SegmentId, SegmentState,
     scan::{RecoveredLog, Scan, SegmentObjects},
@@ -85,7 +85,7 @@ pub fn drop_late_uploads(
 ) {
     if pending_leader.is_current {
         intact.retain(|segment| {
-            segment.offsets.end <= pending_leader.lineage.log_end || position(segment).0 >= epoch
+            segment.offsets.end <= pending_leader.lineage.log_end || last_epoch_and_end(segment).0 >= epoch
         });
     }
 }

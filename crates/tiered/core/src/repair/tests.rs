@@ -27,7 +27,7 @@ fn rebuilt(log: &Lineage, intact: &[RemoteSegment], marked: &[RemoteSegment]) ->
     for record in PartitionSegments::default().missing_records(log, &scan, 1, NOW) {
         catalog.apply(record);
     }
-    let segments = catalog.of(samples::segment().partition).clone();
+    let segments = catalog.segments_of(samples::segment().partition).clone();
     assert!(segments.missing_records(log, &scan, 1, NOW).is_empty(), "a second scrub has work");
     segments
 }

@@ -44,8 +44,9 @@ impl RecoveredLog {
     /// Sorts segments so that the last one ends the log. As after an unclean election, a higher leader epoch
     /// takes precedence over a higher end offset.
     pub fn sort(segments: &mut [RemoteSegment]) {
-        segments
-            .sort_by_key(|one| (one.epochs.last().map(|(epoch, _)| *epoch), one.offsets.end, one.started));
+        segments.sort_by_key(|segment| {
+            (segment.epochs.last().map(|(epoch, _)| *epoch), segment.offsets.end, segment.started)
+        });
     }
 
     /// Returns the log that ends with the last of the sorted `segments`. `epochs` and `producers` are from
@@ -74,7 +75,7 @@ impl RecoveredLog {
         // A temporary catalog selects the segments whose epochs match, by the same rules as for reads.
         let mut catalog = Catalog::default();
         recovered.records().for_each(|record| catalog.apply(record));
-        let ranges: Vec<_> = catalog.of(last.partition).chain(&lineage, log_start).collect();
+        let ranges: Vec<_> = catalog.segments_of(last.partition).chain(&lineage, log_start).collect();
 
         // Missing segments at the beginning may have expired since the backup.
         recovered.absent.end = ranges.first().map_or(log_start, |first| first.offsets.start);
@@ -113,7 +114,8 @@ impl RecoveredLog {
         let mut truncated = last.clone();
         truncated.offsets.end = last.offsets.end.min(log.local_start);
         truncated.epochs.retain(|(_, first)| *first < log.local_start);
-        let segments = intact.iter().filter(|one| one.id != last.id).cloned().chain([truncated]).collect();
+        let segments =
+            intact.iter().filter(|segment| segment.id != last.id).cloned().chain([truncated]).collect();
         let remote = log.log_start..log.local_start;
         let Self { mut prefix, absent, .. } = Self::new(segments, epochs, producers, remote);
         // `new` has moved the log start past the missing oldest segments. Move it back, together with the
@@ -155,7 +157,10 @@ impl RecoveredLog {
         let RemotePrefix { log_start, local_start, .. } = self.prefix;
         let log =
             Lineage { epochs: self.prefix.epochs.clone(), log_start, local_start, log_end: local_start };
-        self.segments.iter().filter(|one| one.offsets.end > log_start.max(one.shared_end(&log))).count()
+        self.segments
+            .iter()
+            .filter(|segment| segment.offsets.end > log_start.max(segment.shared_end(&log)))
+            .count()
     }
 
     /// Returns the offsets that retention deletes at the wall clock `now`. They may be none.

@@ -75,7 +75,7 @@ fn reports_gap_when_only_a_replaced_leader_has_offsets() {
 #[test]
 fn groups_objects_when_they_share_a_stem() {
     let [first, second] =
-        [0..10, 10..20].map(|offsets| ObjectNames::of("p/", &segment(offsets, 1)).expect("names"));
+        [0..10, 10..20].map(|offsets| ObjectNames::for_segment("p/", &segment(offsets, 1)).expect("names"));
     let marker = second.log.replace(".log", MARKER);
     let mut listing = Listing::default();
     for name in [&marker, &first.log, &first.indexes, &first.manifest, &format!("{}#1", second.log)] {

@@ -84,7 +84,8 @@ impl Sweep<'_> {
             let are_kept = self.segments.ending_after(log.log_start).next().is_some();
             return UntieredCleanup { is_by_consent: false, are_kept, obsolete: self.obsolete(log) };
         }
-        let obsolete: Vec<_> = self.segments.settled(self.abandoned_before).take(MAX_SEGMENTS).collect();
+        let obsolete: Vec<_> =
+            self.segments.finished_or_abandoned(self.abandoned_before).take(MAX_SEGMENTS).collect();
         let is_by_consent = !obsolete.is_empty() || log.log_start < log.local_start;
         UntieredCleanup { is_by_consent, are_kept: false, obsolete }
     }
@@ -110,6 +111,6 @@ pub fn retirements(obsolete: &[Arc<RemoteSegment>], log_start: Offset, wall: Mil
 impl PartitionSegments {
     /// Returns the segments that the purge of their topic deletes next.
     pub fn next_purged(&self, abandoned_before: Millis) -> Vec<Arc<RemoteSegment>> {
-        self.deleting().chain(self.settled(abandoned_before)).take(MAX_SEGMENTS).collect()
+        self.deleting().chain(self.finished_or_abandoned(abandoned_before)).take(MAX_SEGMENTS).collect()
     }
 }

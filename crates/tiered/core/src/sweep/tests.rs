@@ -76,10 +76,10 @@ fn deletes_segment_only_when_its_marker_is_old() {
     let catalog = catalog(&[SegmentState::CopyFinished, SegmentState::DeleteStarted]);
     let id = SegmentId::default();
     let mut markers = DeletionMarkers::default();
-    assert_eq!(markers.due(catalog.of(PARTITION), at(5000)).len(), 1);
+    assert_eq!(markers.due(catalog.segments_of(PARTITION), at(5000)).len(), 1);
     assert_eq!([at(5000), OFF].map(|grace| markers.allows_deletion(id, grace)), [false, true]);
     markers.record(id, Millis(1000));
-    assert_eq!([1099, 1100].map(|now| markers.due(catalog.of(PARTITION), at(now)).len()), [0, 1]);
+    assert_eq!([1099, 1100].map(|now| markers.due(catalog.segments_of(PARTITION), at(now)).len()), [0, 1]);
     assert_eq!([1099, 1100].map(|now| markers.allows_deletion(id, at(now))), [false, true]);
 }
 
@@ -90,7 +90,7 @@ fn expires_copy_beyond_log_only_when_old_and_unused() {
             let log =
                 Lineage { epochs: LeaderEpochs::new(vec![(1, 0)]), log_start: 0, local_start: 0, log_end };
             catalog
-                .of(PARTITION)
+                .segments_of(PARTITION)
                 .expired_beyond_log_end(&log, leader_epoch, Millis(1), Millis(expired_before))
                 .len()
         };
@@ -101,16 +101,16 @@ fn expires_copy_beyond_log_only_when_old_and_unused() {
 #[test]
 fn reports_earlier_gap_when_segment_is_retired() {
     let mut catalog = catalog(&[SegmentState::CopyFinished]);
-    let segment = catalog.of(PARTITION).finished().next().expect("is finished");
+    let segment = catalog.segments_of(PARTITION).finished().next().expect("is finished");
     catalog.apply(SegmentRecord::retirement(&segment, Millis(0)));
     let log = Lineage { epochs: LeaderEpochs::new(vec![(1, 0)]), log_start: 0, local_start: 10, log_end: 20 };
-    assert_eq!(catalog.of(PARTITION).state(segment.id), Some(SegmentState::DeleteStarted));
-    assert_eq!(catalog.of(PARTITION).undeleted_gap(&log), Some(0..10));
+    assert_eq!(catalog.segments_of(PARTITION).state(segment.id), Some(SegmentState::DeleteStarted));
+    assert_eq!(catalog.segments_of(PARTITION).undeleted_gap(&log), Some(0..10));
 }
 
 fn sweep(catalog: &Catalog) -> Sweep<'_> {
     Sweep {
-        segments: catalog.of(PARTITION),
+        segments: catalog.segments_of(PARTITION),
         leader_epoch: 2,
         abandoned_before: Millis(1),
         is_intact: &|_| false,
@@ -150,7 +150,7 @@ fn deletes_segment_when_retention_moves_the_log_start() {
 #[test]
 fn spares_replaced_copy_when_it_is_whole_and_live() {
     let mut catalog = catalog(&[SegmentState::CopyFinished]);
-    let finished = catalog.of(PARTITION).finished().next().expect("is finished");
+    let finished = catalog.segments_of(PARTITION).finished().next().expect("is finished");
     let id = SegmentId(uuid::Uuid::from_u128(7));
     catalog.apply(SegmentRecord::Added(RemoteSegment { id, ..RemoteSegment::clone(&finished) }));
     let goes = |log_start, is_whole: bool| {
@@ -162,7 +162,7 @@ fn spares_replaced_copy_when_it_is_whole_and_live() {
 
 #[test]
 fn purges_unfinished_copy_only_when_it_is_abandoned() {
-    let count = |state, before| catalog(&[state]).of(PARTITION).next_purged(Millis(before)).len();
+    let count = |state, before| catalog(&[state]).segments_of(PARTITION).next_purged(Millis(before)).len();
     assert_eq!([0, 1].map(|before| count(SegmentState::CopyStarted, before)), [0, 1]);
     assert_eq!(
         [SegmentState::CopyFinished, SegmentState::DeleteStarted].map(|state| count(state, 0)),
@@ -186,7 +186,8 @@ fn offloads_records_only_when_their_segment_is_verified() {
     let catalog = catalog(&[SegmentState::CopyFinished]);
     let log = Lineage { epochs: LeaderEpochs::new([(1, 10)]), log_start: 10, local_start: 10, log_end: 30 };
     for (is_verified, wanted, expected) in [(false, 20, (10, 1)), (true, 30, (20, 0)), (true, 15, (15, 0))] {
-        let (end, unverified) = catalog.of(PARTITION).verified_end(&log, wanted, &|_| is_verified, 8);
+        let (end, unverified) =
+            catalog.segments_of(PARTITION).verified_end(&log, wanted, &|_| is_verified, 8);
         assert_eq!((end, unverified.len()), expected);
     }
 }

@@ -89,7 +89,7 @@ pub enum Presence {
 
 impl Presence {
     /// Looks a topic up.
-    pub fn of(image: &Image, topic: TopicId) -> Self {
+    pub fn in_image(image: &Image, topic: TopicId) -> Self {
         match image.topic_by_id(topic) {
             Some(_) => Self::Exists,
             None => image.removed_topics.get(topic).map_or(Self::Unknown, Self::Removed),

@@ -25,7 +25,7 @@ fn remote(stories: &[Story<'_>]) -> PartitionSegments {
         catalog.apply(SegmentRecord::Added(segment(id, offsets.clone(), epochs)));
         states.iter().for_each(|state| catalog.apply(change(id, *state)));
     }
-    catalog.of(PARTITION).clone()
+    catalog.segments_of(PARTITION).clone()
 }
 
 /// Returns a log that ends at 40.

@@ -132,7 +132,7 @@ impl Script {
         words: &[&str],
         number: &mut impl FnMut(&str, i64) -> Outcome<i64>,
     ) -> Outcome<String> {
-        let segments = self.catalog.of(PARTITION);
+        let segments = self.catalog.segments_of(PARTITION);
         let lineage = &self.lineage;
         let log = LocalLog { lineage, segments: &self.local, last_stable_offset: self.last_stable_offset };
         Ok(match (name, words) {

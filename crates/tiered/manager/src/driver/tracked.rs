@@ -26,7 +26,7 @@ use super::{TICK_MS, last_tick};
 use crate::{
     Progress, SegmentTotals, expiry,
     repair::scrub,
-    shared::{JobContext, PartitionMeasurement, local},
+    shared::{JobContext, PartitionMeasurement, local_log},
 };
 
 /// Upper bound in ms for a waiting time that is derived from a record timestamp, unless
@@ -169,7 +169,7 @@ impl TrackedPartition {
             return Vec::new();
         };
         let id = self.replica.id();
-        let works = shared.metadata.with(id, |segments| {
+        let works = shared.metadata.with_segments(id, |segments| {
             let [copy, expiry] = self.evaluate(shared, segments, &log, tiering, now);
             let config = shared.replicas.config();
             let schedule = scrub::schedule(shared, id, segments, &log, now);
@@ -201,7 +201,7 @@ impl TrackedPartition {
     ) -> [Option<Work>; 2] {
         let config = shared.replicas.config();
         let wall = shared.clock.wall();
-        let local = local(log);
+        let local = local_log(log);
         let interval_ms = config.remote.task_interval_ms;
         let max_delay_ms = config.remote.copy_max_delay_ms;
         self.next_check = last_tick(now, interval_ms).plus(interval_ms);
@@ -235,13 +235,13 @@ impl TrackedPartition {
         };
         // An upload that only waits for the last stable offset also counts as due in the lag metric.
         let if_stable = LocalLog { last_stable_offset: Offset::MAX, ..local };
-        let is_behind = tiering.uploads_enabled && segments.next_copy(&if_stable, lag, wall).is_some();
-        self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
+        let is_upload_due = tiering.uploads_enabled && segments.next_copy(&if_stable, lag, wall).is_some();
+        self.behind_since = is_upload_due.then(|| self.behind_since.unwrap_or(now));
         let Expiry { log_start, obsolete } = expiry::plan(shared, segments, log);
         let amounts = Progress {
             // The last segment is the active one, which does not count.
-            copy_lag: SegmentTotals::of(uncopied.iter().rev().skip(1).map(|sealed| sealed.size)),
-            delete_lag: SegmentTotals::of(obsolete.iter().map(|segment| u64::from(segment.size))),
+            copy_lag: SegmentTotals::from_sizes(uncopied.iter().rev().skip(1).map(|sealed| sealed.size)),
+            delete_lag: SegmentTotals::from_sizes(obsolete.iter().map(|segment| u64::from(segment.size))),
             remote: SegmentTotals::stored(segments),
             ..Progress::default()
         };
@@ -263,9 +263,9 @@ impl TrackedPartition {
         now: Millis,
     ) {
         let first_timestamps = self.replica.first_timestamps();
-        let seen = |one: &RetentionSegment| {
-            let first = first_timestamps.get(&one.base).copied();
-            (one.base, now.plus(-inherited_ms(first, wall, max_delay_ms)))
+        let seen = |segment: &RetentionSegment| {
+            let first = first_timestamps.get(&segment.base).copied();
+            (segment.base, now.plus(-inherited_ms(first, wall, max_delay_ms)))
         };
         self.first_seen = uncopied.iter().map(seen).collect();
     }
@@ -274,9 +274,9 @@ impl TrackedPartition {
     /// evaluated again.
     fn record_uncopied(&mut self, uncopied: &[RetentionSegment], log: &LeaderLog, now: Millis) {
         let log_end = log.lineage.log_end;
-        let filled = uncopied.iter().map(|segment| segment.base).filter(|base| *base < log_end);
+        let nonempty_bases = uncopied.iter().map(|segment| segment.base).filter(|base| *base < log_end);
         self.first_seen =
-            filled.map(|base| (base, self.first_seen.get(&base).copied().unwrap_or(now))).collect();
+            nonempty_bases.map(|base| (base, self.first_seen.get(&base).copied().unwrap_or(now))).collect();
         self.empty_at = uncopied.last().filter(|active| active.base >= log_end).map(|_| log_end);
         self.awaited_stable =
             // The base of the second segment is the end of the next one to upload.

@@ -32,7 +32,7 @@ impl Subscriber for RemoteMetadataLog {
     type Source = Source;
 
     fn assign(&self, topic: TopicId, leaders: &[NodeId]) -> Vec<Source> {
-        self.adopt(topic, leaders.len());
+        self.adopt_topic(topic, leaders.len());
         let mut by_leader = BTreeMap::<NodeId, Vec<i32>>::new();
         for (index, leader) in (0..).zip(leaders).filter(|(_, leader)| **leader != NO_LEADER) {
             by_leader.entry(*leader).or_default().push(index);
@@ -45,18 +45,18 @@ impl Subscriber for RemoteMetadataLog {
         let states = || source.indexes.iter().map(|&index| (index, catalogs.partition(index).read()));
         let positions =
             || Vec::from_iter(states().map(|(index, state)| FetchTarget { index, from: state.next_read() }));
-        let unready = || states().filter(|(_, state)| !state.is_ready).count();
+        let count_unready = || states().filter(|(_, state)| !state.is_ready).count();
         loop {
             let targets = positions();
-            let was_unready = unready();
+            let unready_before = count_unready();
             // A read waits for records only after all its partitions have caught up.
-            let reads = source.read(&targets, was_unready == 0).await?;
+            let reads = source.read(&targets, unready_before == 0).await?;
             let result = self.apply_all(&catalogs, &targets, reads);
             let has_moved = positions() != targets;
-            let got_ready = unready() < was_unready;
+            let got_ready = count_unready() < unready_before;
             if has_moved || got_ready {
                 self.applied.send_replace(());
-            } else if was_unready > 0 && result.is_ok() {
+            } else if unready_before > 0 && result.is_ok() {
                 sleep(PAUSE).await;
             }
             if got_ready {
@@ -75,7 +75,7 @@ impl Subscriber for RemoteMetadataLog {
 impl RemoteMetadataLog {
     /// Prepares the state for a topic with `count` partitions. Drops the catalogs if the topic's id or
     /// partition count has changed.
-    fn adopt(&self, topic: TopicId, count: usize) {
+    fn adopt_topic(&self, topic: TopicId, count: usize) {
         let before = self.catalogs();
         if (before.topic, before.partitions.len()) == (topic, count) {
             return;
@@ -135,7 +135,7 @@ impl RemoteMetadataLog {
                 if next <= from.next {
                     warn_of_lost_records(index);
                 }
-                self.restart(catalogs, index, position);
+                self.reset_catalog(catalogs, index, position);
             }
             PartitionRead::Batches { read, high_watermark } => {
                 if self.verify_snapshot(catalogs, index, read.batches.first(), high_watermark) {
@@ -156,7 +156,7 @@ impl RemoteMetadataLog {
     }
 
     /// Resets the catalog of a partition, which is then read from `position`.
-    fn restart(&self, catalogs: &TopicCatalogs, index: i32, position: ReadPosition) {
+    fn reset_catalog(&self, catalogs: &TopicCatalogs, index: i32, position: ReadPosition) {
         self.resets.fetch_add(1, Ordering::SeqCst);
         *catalogs.partition(index).write() = PartitionCatalog { position, ..PartitionCatalog::default() };
     }
@@ -181,7 +181,7 @@ impl RemoteMetadataLog {
         drop(state);
         if !is_left_out {
             info!("{REMOTE_METADATA_TOPIC}-{index} differs from its snapshot, so it is read from its start");
-            self.restart(catalogs, index, ReadPosition::default());
+            self.reset_catalog(catalogs, index, ReadPosition::default());
         }
         false
     }

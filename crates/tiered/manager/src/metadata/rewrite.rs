@@ -123,7 +123,8 @@ impl RemoteMetadataLog {
         if !state.applied().matches_leader_log(partition.epoch) {
             return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
         }
-        let records = rewrite.step(&state.catalog, ITEMS_PER_BATCH, self.replicas.node(), self.clock.wall());
+        let records =
+            rewrite.step_records(&state.catalog, ITEMS_PER_BATCH, self.replicas.node(), self.clock.wall());
         let offset = state.position.next;
         drop(state);
         (!records.is_empty())

@@ -128,7 +128,7 @@ impl Rounds<'_> {
         // These are still the claims that the previous round has read.
         let owned_generation = self.directory.claims.generation_of(&identity).ok();
         if let Some(generation) = owned_generation {
-            self.beat_if_due(generation).await?;
+            self.write_heartbeat_if_due(generation).await?;
         }
         self.directory.refresh(bucket).await?;
         if self.directory.claims.newest().is_none()
@@ -218,27 +218,27 @@ impl Rounds<'_> {
     fn sample_manifests(&self) -> Vec<String> {
         let RoundContext { bucket, metadata, .. } = *self.context;
         let manifest = |id| {
-            let last = metadata.with(id, |segments| segments.finished().next_back())??;
-            ObjectNames::of(bucket.prefix(), &last).ok().map(|names| names.manifest)
+            let last = metadata.with_segments(id, |segments| segments.finished().next_back())??;
+            ObjectNames::for_segment(bucket.prefix(), &last).ok().map(|names| names.manifest)
         };
         metadata.partitions().into_iter().filter_map(manifest).take(SAMPLES).collect()
     }
 
     /// Reads this broker's heartbeat, and replaces it.
-    async fn beat_if_due(&mut self, generation: Generation) -> Result<(), BucketError> {
+    async fn write_heartbeat_if_due(&mut self, generation: Generation) -> Result<(), BucketError> {
         let RoundContext { bucket, replicas, clock, .. } = *self.context;
         let now = clock.ticks();
         // Each generation has its own heartbeat object, so a new generation needs a new watch and an
         // immediate heartbeat.
         let watch = self.watch.filter(|(watched, _)| *watched == generation).map(|(_, watch)| watch);
-        if watch.is_some() && now < self.next_beat() {
+        if watch.is_some() && now < self.next_heartbeat_at() {
             return Ok(());
         }
         self.written = None;
         let object = OwnerObject::Heartbeat(generation, replicas.node());
         let stored = Heartbeat::decode(&directory::read(bucket, object).await?);
         let image = self.context.image.get();
-        self.advance(&image);
+        self.prepare_heartbeat(&image);
         // Ignore the heartbeat of a running clone, which has its own metadata log with unrelated offsets.
         let earlier = stored.filter(|stored| watch.is_none() || stored.process == self.heartbeat.process);
         if earlier.is_some_and(|earlier| self.heartbeat.is_rollback_of(&earlier, image.configs_offset)) {
@@ -255,7 +255,7 @@ impl Rounds<'_> {
     }
 
     /// Prepares the next heartbeat. Every image that this process sees includes its own broker registration.
-    fn advance(&mut self, image: &Image) {
+    fn prepare_heartbeat(&mut self, image: &Image) {
         if !Arc::ptr_eq(&image.configs, &self.configs) {
             self.heartbeat.configs = block_in_place(|| checksum(&image.configs));
             self.configs = Arc::clone(&image.configs);
@@ -272,7 +272,7 @@ impl Rounds<'_> {
     }
 
     /// Returns the monotonic time of the next heartbeat.
-    fn next_beat(&self) -> Millis {
+    fn next_heartbeat_at(&self) -> Millis {
         let is_current = Arc::ptr_eq(&self.context.image.get().configs, &self.configs);
         let interval_ms = self.heartbeat.interval_ms;
         let pause_ms = if is_current { interval_ms } else { interval_ms.min(AFTER_CONFIGS_MS) };
@@ -292,7 +292,7 @@ impl Rounds<'_> {
             OwnershipStatus::Owns(_) => {
                 // Recompute the wait after each metadata change, because new configs make the heartbeat due
                 // sooner.
-                while let pause_ms @ 1.. = self.next_beat().since(self.context.clock.ticks()) {
+                while let pause_ms @ 1.. = self.next_heartbeat_at().since(self.context.clock.ticks()) {
                     let _ = timeout(millis(pause_ms), images.changed()).await;
                 }
             }

@@ -142,15 +142,18 @@ impl Takeover {
     }
 }
 
-/// Reads the heartbeat objects of the generation `of`, by broker.
-async fn heartbeats(bucket: &Bucket, of: Option<Generation>) -> Result<BTreeMap<NodeId, Bytes>, String> {
+/// Reads the heartbeat objects of the generation `wanted_generation`, by broker.
+async fn heartbeats(
+    bucket: &Bucket,
+    wanted_generation: Option<Generation>,
+) -> Result<BTreeMap<NodeId, Bytes>, String> {
     let listing =
         bucket.list(&OwnerObject::directory(bucket.prefix())).await.map_err(|error| error.to_string())?;
     let mut heartbeats = BTreeMap::new();
     for listed in listing {
         if let Some(object @ OwnerObject::Heartbeat(generation, node)) =
             OwnerObject::parse(bucket.prefix(), &listed.name)
-            && Some(generation) == of
+            && Some(generation) == wanted_generation
         {
             heartbeats
                 .insert(node, directory::read(bucket, object).await.map_err(|error| error.to_string())?);

@@ -27,26 +27,29 @@ use super::{
 };
 
 /// Returns the aborted transactions of a segment whose markers are in `offsets`.
-fn ending_in<'a>(layout: &'a SegmentLayout, offsets: &Range<Offset>) -> &'a [AbortedTransaction] {
+fn aborted_with_markers_in<'a>(
+    layout: &'a SegmentLayout,
+    offsets: &Range<Offset>,
+) -> &'a [AbortedTransaction] {
     let all = &layout.indexes.aborted;
-    let later = &all[all.partition_point(|one| one.last_offset < offsets.start)..];
-    &later[..later.partition_point(|one| one.last_offset < offsets.end)]
+    let later = &all[all.partition_point(|transaction| transaction.last_offset < offsets.start)..];
+    &later[..later.partition_point(|transaction| transaction.last_offset < offsets.end)]
 }
 
 /// Adds to `out` the aborted transactions that begin before `end` and whose markers are in `offsets` of a
 /// segment. Returns true if no later marker in the log can abort a record before `end`.
-fn collect(
+fn collect_aborted(
     layout: &SegmentLayout,
     offsets: &Range<Offset>,
     end: Offset,
     out: &mut Vec<AbortedTransaction>,
 ) -> bool {
-    for one in ending_in(layout, offsets) {
-        if one.first_offset < end {
-            out.push(*one);
+    for transaction in aborted_with_markers_in(layout, offsets) {
+        if transaction.first_offset < end {
+            out.push(*transaction);
         }
         // After this marker, no transaction that began before `end` is open any more.
-        if one.last_stable_offset >= end {
+        if transaction.last_stable_offset >= end {
             return true;
         }
     }
@@ -106,14 +109,14 @@ impl Caches {
         let end = read.records.end;
         let mut aborted = Vec::new();
         let is_complete =
-            read.segments.iter().any(|(layout, offsets)| collect(layout, offsets, end, &mut aborted));
+            read.segments.iter().any(|(layout, offsets)| collect_aborted(layout, offsets, end, &mut aborted));
         if !is_complete && let Some((layout, offsets)) = read.segments.last() {
             // All reads of the segment share one scan.
             let key = (layout.segment.id, latest_epoch(log), offsets.end);
             let cached = self.abort_scans.get(key, now).cloned();
             let mut scan = cached.unwrap_or(AbortScan { aborted: Vec::new(), next: offsets.end });
             let scanned = self.scan_for_aborts(segments, log, &mut scan, offsets.end, now);
-            aborted.extend(scan.aborted.iter().filter(|one| one.first_offset < end));
+            aborted.extend(scan.aborted.iter().filter(|transaction| transaction.first_offset < end));
             self.abort_scans.insert(key, scan, now);
             if let Some(id) = id
                 && scanned.is_pending()
@@ -128,7 +131,7 @@ impl Caches {
             // Add the aborted transactions that the producer snapshot shows, but that no later segment lists.
             layout.indexes.producers.complete_aborted(offsets.end, end, &mut aborted);
         }
-        aborted.retain(|one| one.last_offset <= log.local_start);
+        aborted.retain(|transaction| transaction.last_offset <= log.local_start);
         Poll::Ready(Ok(aborted))
     }
 
@@ -145,7 +148,7 @@ impl Caches {
         while let Some(range) = next_segment(segments, log, scan.next, |segment| !segment.has_no_aborts)? {
             scan.next = range.offsets.start;
             let layout = ready!(self.layout(&range.segment, now))?;
-            let is_complete = collect(&layout, &range.offsets, end, &mut scan.aborted);
+            let is_complete = collect_aborted(&layout, &range.offsets, end, &mut scan.aborted);
             scan.next = if is_complete { Offset::MAX } else { range.offsets.end };
         }
         scan.next = scan.next.max(log.local_start);

@@ -129,7 +129,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
     }
 
     /// Returns the numbers of queued and of running downloads.
-    pub(super) fn downloads(&self) -> (usize, usize) {
+    pub(super) fn queued_and_running(&self) -> (usize, usize) {
         (self.queue.len(), self.running)
     }
 
@@ -183,7 +183,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
             self.refused.insert(waiter);
             return Poll::Pending;
         }
-        self.loading(key, now).waiter = Some(waiter);
+        self.mark_loading(key, now).waiter = Some(waiter);
         self.queue.push_back((key, bytes.max(MIN_ENTRY_BYTES), job.clone()));
         self.effects.misses += 1;
         self.dispatch(now);
@@ -291,7 +291,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
 
     /// Returns the entry for `key` in the state `Loading`, creating it if necessary. An existing entry keeps
     /// its failure count.
-    fn loading(&mut self, key: K, now: Millis) -> &mut Entry<V> {
+    fn mark_loading(&mut self, key: K, now: Millis) -> &mut Entry<V> {
         let new = Entry { state: State::Loading, bytes: 0, used: now, waiter: None, failures: 0 };
         let entry = self.entries.entry(key).or_insert(new);
         entry.state = State::Loading;
@@ -299,7 +299,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
     }
 
     fn start(&mut self, key: K, bytes: u64, job: J, now: Millis) {
-        self.loading(key, now).bytes = bytes;
+        self.mark_loading(key, now).bytes = bytes;
         self.bytes += bytes;
         self.running += 1;
         self.effects.started.push((key, job));
@@ -417,7 +417,7 @@ mod tests {
         let mut cache = cache(0);
         load(&mut cache, 1);
         (2..=4).for_each(|key| assert!(demand(&mut cache, key, START).is_pending()));
-        assert_eq!(cache.downloads(), (2, 0));
+        assert_eq!(cache.queued_and_running(), (2, 0));
         cache.set_spent(1, true, START);
         assert_eq!((started(&mut cache), woken(&mut cache)), (vec![2], vec![4]));
     }

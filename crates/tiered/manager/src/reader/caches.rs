@@ -159,7 +159,7 @@ impl Caches {
     }
 
     /// True if the chunk is known to have no record at or after `offset`.
-    pub(super) fn is_before(&mut self, chunk: ChunkId, offset: Offset, now: Millis) -> bool {
+    pub(super) fn chunk_ends_by(&mut self, chunk: ChunkId, offset: Offset, now: Millis) -> bool {
         self.ends.get(chunk, now).is_some_and(|end| *end <= offset)
     }
 
@@ -172,7 +172,7 @@ impl Caches {
     ) -> Range<usize> {
         let mut first = layout.indexes.chunk_of_offset(offset);
         let count = layout.indexes.chunks.count();
-        while first < count && self.is_before((layout.segment.id, first), offset, now) {
+        while first < count && self.chunk_ends_by((layout.segment.id, first), offset, now) {
             first += 1;
         }
         first..count
@@ -212,7 +212,8 @@ impl Caches {
         // Memos live longer while downloads are pending, because a waiting reader may retry only after a long
         // queue has drained.
         // True if either cache has a queued or running download.
-        let is_busy = self.layouts.downloads() != (0, 0) || self.chunks.downloads() != (0, 0);
+        let is_busy =
+            self.layouts.queued_and_running() != (0, 0) || self.chunks.queued_and_running() != (0, 0);
         let idle_ms = if is_busy { UNREAD_IDLE_MS } else { IDLE_MS };
         self.ends.expire(now, UNREAD_IDLE_MS);
         self.searches.expire(now, idle_ms);

@@ -61,7 +61,7 @@ impl Reader {
     }
 
     fn names(&self, segment: &RemoteSegment) -> Result<ObjectNames, DownloadError> {
-        ObjectNames::of(self.bucket.prefix(), segment).map_err(|error| {
+        ObjectNames::for_segment(self.bucket.prefix(), segment).map_err(|error| {
             DownloadError(DownloadFailure::Corruption, format!("its objects have no valid names: {error}"))
         })
     }
@@ -103,7 +103,7 @@ impl Reader {
 
     /// True if no reader can need the segment any more, in which case its objects may already be deleted.
     fn has_expired(&self, segment: &RemoteSegment) -> bool {
-        let state = self.metadata.with(segment.partition, |segments| segments.state(segment.id));
+        let state = self.metadata.with_segments(segment.partition, |segments| segments.state(segment.id));
         // `state` is `None` while the catalog is not ready, and `Some(None)` if the catalog lacks the
         // segment.
         state.is_some_and(|state| state != Some(SegmentState::CopyFinished))
@@ -121,7 +121,7 @@ impl Reader {
             // the new log start offset.
             return DownloadFailure::Store;
         }
-        self.counts.of(&segment.topic).fetch_errors.add(1);
+        self.counts.for_topic(&segment.topic).fetch_errors.add(1);
         if failure == DownloadFailure::Corruption {
             self.report_corruption(segment, &text);
         } else if self.should_log(ProblemKey::Store) {

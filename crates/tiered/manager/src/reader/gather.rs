@@ -70,7 +70,7 @@ impl Caches {
                 break;
             }
             // Skip a segment whose last batch is known to end before the wanted offsets.
-            if self.is_before((segment.id, LAST_CHUNK), offsets.start, now) {
+            if self.chunk_ends_by((segment.id, LAST_CHUNK), offsets.start, now) {
                 continue;
             }
             // Once there are batches to return, do not wait for a download.
@@ -78,11 +78,12 @@ impl Caches {
                 return Poll::Ready(Ok(out));
             }
             let layout = ready!(self.layout(segment, now))?;
-            let is_passed = ready!(self.gather_in(&layout, offsets, read, &mut out, now))?;
+            let is_segment_complete =
+                ready!(self.gather_from_segment(&layout, offsets, read, &mut out, now))?;
             // Stop at the end of a segment whose producer snapshot is needed to report aborted transactions.
             let must_end = read.wants_aborted && out.is_transactional && has_later_aborts(&layout, offsets);
             out.segments.push((layout, offsets.clone()));
-            if !is_passed || must_end {
+            if !is_segment_complete || must_end {
                 return Poll::Ready(Ok(out));
             }
         }
@@ -100,7 +101,7 @@ impl Caches {
 
     /// Adds the batches of one segment to `out`. Returns true if it has added all of the segment's batches
     /// that the read wants.
-    fn gather_in(
+    fn gather_from_segment(
         &mut self,
         layout: &Arc<SegmentLayout>,
         offsets: &Range<Offset>,
@@ -112,15 +113,20 @@ impl Caches {
         let continues = self.streams.continues(layout.segment.partition, read.offsets.start);
         let span_bytes =
             if continues { self.streams.span_bytes(self.chunks.limits.bytes) } else { CHUNK_BYTES };
-        let mut numbers = self.chunks_from(layout, offsets.start, now);
-        while let Some(span) = next_span(&self.chunks, layout, &mut numbers, span_bytes) {
+        let mut chunk_numbers = self.chunks_from(layout, offsets.start, now);
+        while let Some(span) = next_span(&self.chunks, layout, &mut chunk_numbers, span_bytes) {
             let is_first = out.bytes == 0;
             if !is_first && self.chunks.peek(span, now).is_none() {
                 return Poll::Ready(Ok(false));
             }
             let batches = ready!(self.batches(layout, span, now))?;
             let bytes_left = read.max_bytes.saturating_sub(out.bytes);
-            let run = batches.run(offsets, read.offsets.end, bytes_left, is_first && read.at_least_one_batch);
+            let run = batches.fitting_run(
+                offsets,
+                read.offsets.end,
+                bytes_left,
+                is_first && read.at_least_one_batch,
+            );
             if !run.bytes.is_empty() {
                 out.bytes += run.bytes.len();
                 out.is_transactional |= run.is_transactional;
@@ -185,10 +191,10 @@ impl Caches {
                 distance += weight(segment);
                 continue;
             };
-            let mut numbers = self.chunks_from(&layout, offsets.start.max(next), now);
+            let mut chunk_numbers = self.chunks_from(&layout, offsets.start.max(next), now);
             let last = layout.indexes.chunk_of_offset(offsets.end - 1).saturating_add(1);
-            numbers.end = numbers.end.min(last + 1);
-            while let Some(span) = next_span(&self.chunks, &layout, &mut numbers, span_bytes) {
+            chunk_numbers.end = chunk_numbers.end.min(last + 1);
+            while let Some(span) = next_span(&self.chunks, &layout, &mut chunk_numbers, span_bytes) {
                 let bytes = layout.span_bytes(span);
                 // The first span is requested even if the window is empty. Once a span is refused, the loop
                 // continues only to measure the distance for the layouts.

@@ -105,7 +105,7 @@ impl Batches {
 
     /// Returns as many batches of [`select`](Self::select) as fit into `max_bytes`. With `at_least_one`, the
     /// first batch is returned even if it is larger.
-    pub(super) fn run(
+    pub(super) fn fitting_run(
         &self,
         offsets: &Range<Offset>,
         before: Offset,

@@ -83,7 +83,7 @@ impl Reader {
                 self.wake(vec![replica.id()]);
                 return Poll::Pending;
             }
-            self.counts.of(&replica.name().topic).fetch_errors.add(1);
+            self.counts.for_topic(&replica.name().topic).fetch_errors.add(1);
             let key = ProblemKey::Gap(replica.id(), gap.end);
             if self.problems.lock().record(key, GAP_LOG_DELAY_MS, self.clock.ticks()) {
                 self.counts.corrupt.add(1);

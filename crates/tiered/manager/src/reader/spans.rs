@@ -26,7 +26,7 @@ pub(super) fn next_span(
     let around = chunks.keys_around(Span { segment, start, end: usize::MAX });
     let [before, after] = around.map(|span| span.filter(|span| span.segment == segment));
     let span = before.filter(|span| span.end > start).unwrap_or_else(|| {
-        let end = layout.indexes.chunks.end_of_run(start, bytes);
+        let end = layout.indexes.chunks.end_of_window(start, bytes);
         Span { segment, start, end: end.min(after.map_or(usize::MAX, |span| span.start)) }
     });
     numbers.start = span.end;

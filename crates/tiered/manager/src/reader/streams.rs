@@ -62,17 +62,17 @@ impl Streams {
         }
         let window = stream.bytes.saturating_mul(GROWTH).saturating_add(2 * MAX_SPAN_BYTES);
         streams.push(stream);
-        window.min(MAX_WINDOW_BYTES).min(self.share(cache_bytes))
+        window.min(MAX_WINDOW_BYTES).min(self.bytes_per_stream(cache_bytes))
     }
 
-    fn share(&self, cache_bytes: u64) -> u64 {
+    fn bytes_per_stream(&self, cache_bytes: u64) -> u64 {
         cache_bytes / 2 / self.count.max(1)
     }
 
     /// Returns the size of downloads in bytes, chosen so that the cache can hold two for each stream.
     pub(super) fn span_bytes(&self, cache_bytes: u64) -> u64 {
         // Round down to a power of two.
-        1 << self.share(cache_bytes).clamp(CHUNK_BYTES, MAX_SPAN_BYTES).ilog2()
+        1 << self.bytes_per_stream(cache_bytes).clamp(CHUNK_BYTES, MAX_SPAN_BYTES).ilog2()
     }
 
     /// True if a read at `from` continues an existing stream, so that its reader will probably come back for

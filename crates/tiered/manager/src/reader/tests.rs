@@ -115,7 +115,7 @@ impl World {
     fn poll(&mut self, from: Offset, max_bytes: usize) -> CachePoll<RemoteRecords> {
         let offsets = from..self.log.local_start;
         let read = RemoteRead { offsets, max_bytes, at_least_one_batch: true, wants_aborted: true };
-        self.caches.read(self.catalog.of(PARTITION), &self.log, &read, self.now)
+        self.caches.read(self.catalog.segments_of(PARTITION), &self.log, &read, self.now)
     }
 
     fn wait<T>(&mut self, mut ask: impl FnMut(&mut Self) -> CachePoll<T>) -> Result<T, RemoteReadError> {
@@ -271,7 +271,7 @@ fn finds_batch_by_time_when_it_is_after_log_start() {
     for (log_start, timestamp, expected) in [(0, 0, 0), (0, 171, 18), (23, 171, 23), (0, 290, 29)] {
         let mut world = World::new(30, 1);
         world.add(0..30);
-        let mut found = world.catalog.of(PARTITION).find(&world.log, log_start).expect("a segment");
+        let mut found = world.catalog.segments_of(PARTITION).find(&world.log, log_start).expect("a segment");
         let batch = loop {
             match world.wait(|world| world.caches.search(&found, timestamp, world.now)).expect("intact") {
                 (Some(batch), _) => break batch,

@@ -98,7 +98,7 @@ impl PendingLeaderChecks {
         // A restore test is a temporary cluster that reads the live cluster's bucket. It must not pick up the
         // segments that the live cluster has uploaded since the restore.
         if !self.shared.owner.is_restore_test() {
-            self.wait_for_lost_tiering(&pending_leader).await;
+            self.wait_for_tiering_decision(&pending_leader).await;
             tokio::select! {
                 biased;
                 () = self.wait_until_unneeded(&pending_leader) => {}
@@ -116,7 +116,7 @@ impl PendingLeaderChecks {
 
     /// Waits for the operator's decision if the local log dates from before tiering was enabled for its
     /// topic.
-    async fn wait_for_lost_tiering(&self, pending_leader: &PendingLeader) {
+    async fn wait_for_tiering_decision(&self, pending_leader: &PendingLeader) {
         let is_undecided = || pending_leader.is_still_pending() && pending_leader.replica.ignores_bucket();
         if !is_undecided() {
             return;
@@ -250,7 +250,7 @@ impl PendingLeaderChecks {
         let JobContext { metadata, replicas, .. } = &*self.shared;
         let exists = replicas.image().topic(REMOTE_METADATA_TOPIC).is_some();
         let mut changes = metadata.changes();
-        while exists && metadata.with(pending_leader.replica.id(), |_| ()).is_none() {
+        while exists && metadata.with_segments(pending_leader.replica.id(), |_| ()).is_none() {
             let _ = timeout(RETRY, changes.changed()).await;
         }
     }

@@ -26,7 +26,7 @@ use ottla_replica_manager::{ControllerClient as _, PendingLeader, placeholder_ba
 use ottla_storage_core::{Lineage, RemotePrefix};
 use ottla_tiered_core::{
     PartitionSegments, RemoteSegment,
-    repair::{PendingLeaderStep, drop_late_uploads, is_behind, plan, resumed_prefix},
+    repair::{PendingLeaderStep, drop_late_uploads, is_log_behind_segment, plan, resumed_prefix},
     scan::RecoveredLog,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
@@ -50,12 +50,14 @@ pub(super) async fn catch_up(shared: &JobContext, pending_leader: &PendingLeader
     // Segments of other clusters are recognized with the help of the topic id of `__remote_log_metadata`.
     // Outdated cluster metadata may lack that topic, so have it created.
     shared.metadata.want_topic();
-    let catalog =
-        shared.metadata.with(pending_leader.replica.id(), PartitionSegments::clone).unwrap_or_default();
+    let catalog = shared
+        .metadata
+        .with_segments(pending_leader.replica.id(), PartitionSegments::clone)
+        .unwrap_or_default();
     let inventory = inventory(shared, &pending_leader.replica, &catalog).await?;
     let state = block_in_place(|| pending_leader.log()).ok_or(NO_DISK)?;
     let log = &state.lineage;
-    if catalog.finished().any(|segment| inventory.lacks(&segment) && is_behind(log, &segment)) {
+    if catalog.finished().any(|segment| inventory.lacks(&segment) && is_log_behind_segment(log, &segment)) {
         // The catalog (`__remote_log_metadata`) lists newer segments that the bucket lacks. They may have
         // expired, but this broker may also be connected to the wrong bucket, so confirm that this cluster
         // owns it.
@@ -151,7 +153,7 @@ async fn read_remote_prefix(
     end: Offset,
     (catalog, deleted_end): (&PartitionSegments, Offset),
 ) -> Result<RemotePrefix, String> {
-    let read = scan::chain(&shared.bucket, intact, log.log_start..log.local_start).await;
+    let read = scan::recover_log(&shared.bucket, intact, log.log_start..log.local_start).await;
     let (recovered, problems) = read.map_err(|error| error.to_string())?;
     if recovered.prefix.local_start != end {
         let corruption = problems.first().map_or("the last segment has wrong leader epochs", String::as_str);

@@ -20,7 +20,7 @@ use super::{PartitionInventory, inventory};
 use crate::{
     copy::{Purpose, copy},
     metadata::NOT_READY,
-    shared::{JobContext, Leadership, local},
+    shared::{JobContext, Leadership, local_log},
 };
 
 /// Number of records in one write to the catalog. Further ones go into the next write.
@@ -50,10 +50,10 @@ pub(crate) async fn scrub(leadership: &Leadership) -> Result<(), String> {
     let check_key = GapCheckKey { leader_epoch: *epoch, resets: shared.metadata.resets() };
     // Copy the catalog before the listing. Otherwise a segment that is deleted in between would look as if
     // the catalog had lost it.
-    let before = decide(leadership, |segments, _| segments.clone())?;
-    let inventory = inventory(shared, replica, &before).await?;
+    let catalog_before_listing = with_catalog_and_log(leadership, |segments, _| segments.clone())?;
+    let inventory = inventory(shared, replica, &catalog_before_listing).await?;
     add_missing_to_catalog(leadership, &inventory).await?;
-    let absent = before.finished().filter(|segment| inventory.lacks(segment)).collect();
+    let absent = catalog_before_listing.finished().filter(|segment| inventory.lacks(segment)).collect();
     let lost = copy_again(leadership, absent).await?;
     report(leadership, check_key, &inventory, &lost)?;
     retire_unused(leadership, &inventory).await
@@ -66,7 +66,7 @@ async fn retire_unused(leadership: &Leadership, inventory: &PartitionInventory) 
     let Some(abandoned_before) = shared.owner.store_now().map(|now| shared.abandoned_before(now)) else {
         return Ok(());
     };
-    let unused = decide(leadership, |segments, log| {
+    let unused = with_catalog_and_log(leadership, |segments, log| {
         segments.unused(log, &inventory.listed, &inventory.scan, abandoned_before)
     })?;
     if !unused.is_empty() {
@@ -95,13 +95,16 @@ async fn retire_unused(leadership: &Leadership, inventory: &PartitionInventory) 
 }
 
 /// Evaluates `rule` on the current catalog and log.
-fn decide<T>(
+fn with_catalog_and_log<T>(
     leadership: &Leadership,
     rule: impl FnOnce(&PartitionSegments, &Lineage) -> T,
 ) -> Result<T, String> {
     let Leadership { shared, replica, .. } = leadership;
     let log = replica.lineage();
-    shared.metadata.with(replica.id(), |segments| rule(segments, &log)).ok_or_else(|| NOT_READY.to_owned())
+    shared
+        .metadata
+        .with_segments(replica.id(), |segments| rule(segments, &log))
+        .ok_or_else(|| NOT_READY.to_owned())
 }
 
 /// Writes records to `__remote_log_metadata` in batches, without resending one that has failed.
@@ -119,7 +122,7 @@ async fn add_missing_to_catalog(
 ) -> Result<(), String> {
     let Leadership { shared, replica, .. } = leadership;
     let node = shared.replicas.node();
-    let records = decide(leadership, |segments, log| {
+    let records = with_catalog_and_log(leadership, |segments, log| {
         segments.missing_records(log, &inventory.scan, node, shared.clock.wall())
     })?;
     write(leadership, &records).await?;
@@ -150,7 +153,7 @@ async fn copy_again(
     for segment in absent {
         let uploads_enabled = replica.tiering().is_some_and(|tiering| tiering.uploads_enabled);
         let log = block_in_place(|| leadership.log())?;
-        match decide(leadership, |segments, _| segments.remedy(&local(&log), &segment))? {
+        match with_catalog_and_log(leadership, |segments, _| segments.remedy(&local_log(&log), &segment))? {
             Remedy::Ignore => {}
             Remedy::CopyAgain(bases) if uploads_enabled => {
                 for base in bases {
@@ -180,7 +183,7 @@ fn report(
     lost: &[Arc<RemoteSegment>],
 ) -> Result<(), String> {
     let Leadership { shared, replica, .. } = leadership;
-    let gap = decide(leadership, |segments, log| segments.undeleted_gap(log))?;
+    let gap = with_catalog_and_log(leadership, |segments, log| segments.undeleted_gap(log))?;
     let missing: Vec<_> = lost.iter().map(|segment| segment.offsets.clone()).chain(gap).collect();
     let mut schedules = shared.scrubs.0.lock();
     let Some(schedule) = schedules.get_mut(&replica.id()) else { return Ok(()) };

@@ -30,7 +30,10 @@ pub(super) async fn purge(shared: &JobContext, topic: TopicId) -> Result<(), Str
     if !is_ready {
         return Err(NOT_READY.to_owned());
     }
-    if partitions.iter().all(|id| shared.metadata.with(*id, PartitionSegments::is_empty) == Some(true)) {
+    if partitions
+        .iter()
+        .all(|id| shared.metadata.with_segments(*id, PartitionSegments::is_empty) == Some(true))
+    {
         delete_rest(shared, topic).await?;
         info!("Deleted the last objects of the deleted topic with the id {topic}");
     }
@@ -39,36 +42,37 @@ pub(super) async fn purge(shared: &JobContext, topic: TopicId) -> Result<(), Str
 
 async fn delete_oldest_segments(shared: &JobContext, id: TopicPartitionId) -> Result<(), String> {
     let abandoned_before = shared.abandoned_before(shared.clock.earliest());
-    let segments = shared.metadata.with(id, |all| all.next_purged(abandoned_before)).unwrap_or_default();
+    let segments =
+        shared.metadata.with_segments(id, |all| all.next_purged(abandoned_before)).unwrap_or_default();
     let Some(first) = segments.first() else { return Ok(()) };
     let deleted = async {
         shared.owner.confirm_deletions().await?;
         // Failed writes may always be resent, because the purge does not depend on any leadership of the
         // partition.
-        expiry::start(shared, &segments, &|| true).await?;
-        expiry::finish(shared, &segments, "its topic is deleted").await
+        expiry::start_deletions(shared, &segments, &|| true).await?;
+        expiry::finish_deletions(shared, &segments, "its topic is deleted").await
     };
-    deleted.await.inspect_err(|_| shared.counts.of(&first.topic).delete_errors.add(1))
+    deleted.await.inspect_err(|_| shared.counts.for_topic(&first.topic).delete_errors.add(1))
 }
 
 /// Deletes the topic's objects that are not in the catalog, but no objects that others have put there. The
 /// notices that prove the topic's deletion are removed last.
 async fn delete_rest(shared: &JobContext, topic: TopicId) -> Result<(), String> {
     let bucket = &shared.bucket;
-    let text = |error: BucketError| error.to_string();
-    if let Some(name) = notices::tiered_topics(bucket).await.map_err(text)?.get(&topic) {
-        for partition in scan::partitions(bucket, name, topic).await.map_err(text)? {
+    let to_message = |error: BucketError| error.to_string();
+    if let Some(name) = notices::tiered_topics(bucket).await.map_err(to_message)?.get(&topic) {
+        for partition in scan::partitions(bucket, name, topic).await.map_err(to_message)? {
             for objects in
-                scan::list(bucket, name, TopicPartitionId { topic, partition }).await.map_err(text)?
+                scan::list(bucket, name, TopicPartitionId { topic, partition }).await.map_err(to_message)?
             {
                 let names = objects.names();
                 delete(shared, &[&names.manifest, &names.indexes, &names.log, &names.marker()]).await?;
             }
         }
     }
-    let backup = bucket.list(&names::compacted_prefix(bucket.prefix(), topic)).await.map_err(text)?;
-    for some in backup.chunks(MAX_SEGMENTS) {
-        delete(shared, &Vec::from_iter(some.iter().map(|object| object.name.as_str()))).await?;
+    let backup = bucket.list(&names::compacted_prefix(bucket.prefix(), topic)).await.map_err(to_message)?;
+    for batch in backup.chunks(MAX_SEGMENTS) {
+        delete(shared, &Vec::from_iter(batch.iter().map(|object| object.name.as_str()))).await?;
     }
     delete(shared, &[description::name(bucket.prefix(), topic).as_str()]).await?;
     notices::remove(bucket, topic, &[NoticeKind::Undeleted, NoticeKind::Deleted, NoticeKind::Purged]).await

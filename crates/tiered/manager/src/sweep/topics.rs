@@ -93,8 +93,8 @@ impl MissingTopicSweep {
         // Of the topics that this broker is responsible for, keep those that are missing from the metadata,
         // and those that exist but still have a notice of their deletion.
         listed.retain(|id, kinds| {
-            let is_noticed = kinds.iter().any(|kind| *kind != NoticeKind::Undeleted);
-            is_responsible(shared, *id) && (is_noticed || presence(shared, *id) != Presence::Exists)
+            let has_deletion_notice = kinds.iter().any(|kind| *kind != NoticeKind::Undeleted);
+            is_responsible(shared, *id) && (has_deletion_notice || presence(shared, *id) != Presence::Exists)
         });
         self.decided.retain(|id, _| listed.contains_key(id));
         listed.retain(|id, kinds| !self.is_unchanged(shared, *id, kinds));
@@ -217,7 +217,8 @@ fn listing_trigger(shared: &JobContext) -> ListingTrigger {
     let mut missing = BTreeMap::new();
     TimeSlice::begin().for_each(shared.metadata.partitions(), |id| {
         if image.topic_by_id(id.topic).is_none() {
-            let count = shared.metadata.with(id, |all| STATES.map(|state| all.count(state)).iter().sum());
+            let count =
+                shared.metadata.with_segments(id, |all| STATES.map(|state| all.count(state)).iter().sum());
             match count.unwrap_or(0_usize) {
                 0 => shared.metadata.forget(id),
                 count => *missing.entry(id.topic).or_default() += count,
@@ -239,5 +240,5 @@ fn is_responsible(shared: &JobContext, topic: TopicId) -> bool {
 }
 
 fn presence(shared: &JobContext, id: TopicId) -> Presence {
-    Presence::of(&shared.image.load(), id)
+    Presence::in_image(&shared.image.load(), id)
 }

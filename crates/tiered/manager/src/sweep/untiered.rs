@@ -57,7 +57,12 @@ impl UntieredSweep {
         TimeSlice::begin().for_each(shared.metadata.partitions(), |id| {
             let Some((replica, has_consent)) = led_untiered(shared, id) else { return };
             deletions.extend(
-                shared.metadata.with(id, |all| self.plan(shared, replica, has_consent, all)).flatten(),
+                shared
+                    .metadata
+                    .with_segments(id, |remote_segments| {
+                        self.plan(shared, replica, has_consent, remote_segments)
+                    })
+                    .flatten(),
             );
         });
         for topic in self.kept.difference(&before.kept) {
@@ -66,10 +71,11 @@ impl UntieredSweep {
                  remote.storage.enable=true again, or delete them with remote.log.delete.on.disable=true"
             );
         }
-        if deletions.iter().any(|one| one.is_by_consent) {
+        if deletions.iter().any(|deletion| deletion.is_by_consent) {
             confirm_image(shared).await?;
         }
-        run_all(shared, deletions.into_iter().map(|one| delete(shared, one).boxed()).collect()).await
+        run_all(shared, deletions.into_iter().map(|deletion| delete(shared, deletion).boxed()).collect())
+            .await
     }
 
     /// Returns the deletion that is due in one partition, if any, and updates `kept` and `has_work`.
@@ -78,18 +84,18 @@ impl UntieredSweep {
         shared: &JobContext,
         replica: Arc<Replica>,
         has_consent: bool,
-        all: &PartitionSegments,
+        remote_segments: &PartitionSegments,
     ) -> Option<Deletion> {
-        self.has_work |= !all.is_empty();
+        self.has_work |= !remote_segments.is_empty();
         let log = replica.lineage();
         let UntieredCleanup { is_by_consent, are_kept, obsolete: mut segments } =
-            expiry::decide(shared, all, replica.view().leader_epoch, |sweep| {
+            expiry::with_sweep(shared, remote_segments, replica.view().leader_epoch, |sweep| {
                 sweep.leftovers(&log, has_consent)
             });
         if are_kept {
             self.kept.insert(Arc::clone(&replica.name().topic));
         }
-        segments.extend(expiry::due(shared, all));
+        segments.extend(expiry::due_deletions(shared, remote_segments));
         segments.truncate(MAX_SEGMENTS);
         (is_by_consent || !segments.is_empty()).then_some(Deletion { replica, is_by_consent, segments })
     }
@@ -132,8 +138,12 @@ async fn delete(shared: &JobContext, deletion: Deletion) -> Result<(), String> {
         }
         // Tiering may be enabled again while these metadata records are in flight, and the broker must not
         // rely on the segments then.
-        shared.metadata.anticipate(&expiry::changes(shared, &segments, SegmentState::DeleteStarted));
+        shared.metadata.anticipate_deletions(&expiry::state_change_records(
+            shared,
+            &segments,
+            SegmentState::DeleteStarted,
+        ));
         expiry::delete(shared, &segments, "its topic is not tiered any more", &is_wanted).await.and(checked)
     };
-    deleted.await.inspect_err(|_| shared.counts.of(&replica.name().topic).delete_errors.add(1))
+    deleted.await.inspect_err(|_| shared.counts.for_topic(&replica.name().topic).delete_errors.add(1))
 }

@@ -63,19 +63,20 @@ pub(super) async fn announce(sender: Weak<SenderState>, quorum: Handle<Controlle
         Some(sender) => sender.identity.connections(),
         None => return,
     };
-    let warnings = WarnOnce::default();
-    let mut warning = LeaderlessWarning::new();
+    let refusal_warning = WarnOnce::default();
+    let mut leaderless_warning = LeaderlessWarning::new();
     loop {
         if status.borrow().leader.is_some() {
             if status.wait_for(|status| status.leader.is_none()).await.is_err() {
                 return;
             }
-            warning = LeaderlessWarning::new();
+            leaderless_warning = LeaderlessWarning::new();
         }
         let Some(sender) = sender.upgrade() else { return };
         let mut addresses = sender.bootstrap.clone();
         for endpoints in sender.endpoints.lock().values() {
-            addresses.extend(sender.identity.choose(endpoints).map(|at| (at.host.to_string(), at.port)));
+            addresses
+                .extend(sender.identity.choose_endpoint(endpoints).map(|at| (at.host.to_string(), at.port)));
         }
         addresses.sort_unstable();
         addresses.dedup();
@@ -101,16 +102,16 @@ pub(super) async fn announce(sender: Weak<SenderState>, quorum: Handle<Controlle
         let name = |(host, port): &(String, u16)| format!("{host}:{port}");
         let unreachable =
             responses.iter().filter(|(_, code)| code.is_none()).map(|(address, _)| name(address));
-        warning.log_if_due(&unreachable.collect::<Vec<_>>());
+        leaderless_warning.log_if_due(&unreachable.collect::<Vec<_>>());
         let refusals = responses
             .iter()
             .filter_map(|(address, code)| Some((address, code.filter(|code| is_refusal(*code))?)))
             .map(|(address, code)| format!("{}: {}", name(address), explain_refusal(code)));
         let refusals = refusals.collect::<Vec<_>>().join("; ");
         if refusals.is_empty() {
-            warnings.resolve();
+            refusal_warning.resolve();
         } else {
-            warn_once!(warnings, "Other controllers refused this one: {refusals}");
+            warn_once!(refusal_warning, "Other controllers refused this one: {refusals}");
         }
         tokio::time::sleep(ANNOUNCE_INTERVAL).await;
     }

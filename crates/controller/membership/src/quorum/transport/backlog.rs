@@ -104,7 +104,7 @@ impl Backlog {
         let may_overtake = !keeps_order && self.link != LinkState::Stuck;
         if self.is_polled && (may_overtake || self.requests == RequestState::Failed) {
             Lane::Poll
-        } else if may_overtake && self.is_long() {
+        } else if may_overtake && self.has_long_transfer() {
             Lane::Bypass
         } else {
             Lane::Main
@@ -112,13 +112,13 @@ impl Backlog {
     }
 
     /// True if so many bytes are pending that small messages should overtake them.
-    fn is_long(&self) -> bool {
+    fn has_long_transfer(&self) -> bool {
         self.sizes.values().sum::<usize>() > MAX_BYTES_AHEAD
     }
 
     /// Records that the member has answered on [`Lane::Bypass`].
     pub(super) fn record_bypass_response(&mut self) {
-        if self.link == LinkState::Healthy && self.is_long() {
+        if self.link == LinkState::Healthy && self.has_long_transfer() {
             self.link = LinkState::Slow;
         }
     }

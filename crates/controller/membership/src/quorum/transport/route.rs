@@ -84,7 +84,7 @@ impl Route {
         let Some(lane) = self.member.backlog.lock().admit(&message) else { return };
         if let Err(refused) = self.queue(sender, lane).try_send(Some(message)) {
             // The message could not be queued, so report it as undelivered.
-            self.member.finish(sender, refused.into_inner().as_slice(), false);
+            self.member.report_delivery(sender, refused.into_inner().as_slice(), false);
         }
         if lane == Lane::Poll {
             // Keep probing, because only an outgoing request can show that the connection works again.
@@ -150,7 +150,7 @@ impl Member {
             } else if lane == Lane::Bypass {
                 self.backlog.lock().record_bypass_response();
             }
-            self.finish(&sender, &messages, delivered);
+            self.report_delivery(&sender, &messages, delivered);
         }
     }
 
@@ -167,7 +167,7 @@ impl Member {
         self.backlog.lock().record_poll();
         let (messages, encoded) = take_batch(None, &mut self.poll_queue.lock());
         // Messages count as delivered as soon as they are put into the poll's response.
-        self.finish(sender, &messages, true);
+        self.report_delivery(sender, &messages, true);
         encoded
     }
 
@@ -185,7 +185,7 @@ impl Member {
         self.backlog.lock().record_response();
         let dropped: Vec<Message> = drain(&mut self.poll_queue.lock()).collect();
         if dropped.iter().any(|message| payload(message).is_some()) {
-            self.finish(sender, &dropped, false);
+            self.report_delivery(sender, &dropped, false);
         }
     }
 
@@ -221,7 +221,7 @@ impl Member {
     }
 
     /// Records whether messages that are no longer in flight were delivered.
-    fn finish(&self, sender: &SenderState, messages: &[Message], delivered: bool) {
+    fn report_delivery(&self, sender: &SenderState, messages: &[Message], delivered: bool) {
         for payload in messages.iter().filter_map(payload) {
             self.backlog.lock().remove(payload, delivered);
         }

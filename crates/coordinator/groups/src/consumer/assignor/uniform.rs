@@ -46,7 +46,7 @@ pub(super) fn assign(
     for pool in &mut pools {
         pool.hand_out_free(&mut loads);
     }
-    level_all(&mut pools, &mut loads);
+    balance_pools(&mut pools, &mut loads);
 
     let mut targets = vec![Vec::new(); members.len()];
     for (member, held) in pools.into_iter().flat_map(|pool| pool.held) {
@@ -117,7 +117,7 @@ fn last_owners(
 
 /// Balances the pools until no partition moves. The loop terminates, because each move lowers the sum of the
 /// squared loads.
-fn level_all(pools: &mut [Pool], loads: &mut [usize]) {
+fn balance_pools(pools: &mut [Pool], loads: &mut [usize]) {
     let mut pools_of = vec![Vec::new(); loads.len()];
     for (index, pool) in pools.iter().enumerate() {
         for &member in &pool.subscribers {
@@ -128,7 +128,7 @@ fn level_all(pools: &mut [Pool], loads: &mut [usize]) {
     while !uneven.is_empty() {
         let mut changed = BTreeSet::new();
         for &index in &uneven {
-            pools[index].level(loads, &mut changed);
+            pools[index].balance(loads, &mut changed);
         }
         // A changed load can unbalance every pool that the member subscribes to, so visit those pools again.
         uneven = changed.into_iter().flat_map(|member| &pools_of[member]).copied().collect();
@@ -138,7 +138,7 @@ fn level_all(pools: &mut [Pool], loads: &mut [usize]) {
 }
 
 impl Load {
-    fn of(member: usize, loads: &[usize]) -> Self {
+    fn of_member(member: usize, loads: &[usize]) -> Self {
         Self { partitions: loads[member], member }
     }
 }
@@ -146,7 +146,7 @@ impl Load {
 impl Pool {
     /// Returns the subscribers, with the lowest load on top.
     fn takers(&self, loads: &[usize]) -> BinaryHeap<Reverse<Load>> {
-        self.subscribers.iter().map(|&member| Reverse(Load::of(member, loads))).collect()
+        self.subscribers.iter().map(|&member| Reverse(Load::of_member(member, loads))).collect()
     }
 
     fn hand_out_free(&mut self, loads: &mut [usize]) {
@@ -155,17 +155,18 @@ impl Pool {
             let Some(Reverse(taker)) = takers.pop() else { return };
             self.held.entry(taker.member).or_default().push(id);
             loads[taker.member] += 1;
-            takers.push(Reverse(Load::of(taker.member, loads)));
+            takers.push(Reverse(Load::of_member(taker.member, loads)));
         }
     }
 
     /// Moves partitions from the most loaded to the least loaded member. Adds both members of each move to
     /// `changed`.
-    fn level(&mut self, loads: &mut [usize], changed: &mut BTreeSet<usize>) {
+    fn balance(&mut self, loads: &mut [usize], changed: &mut BTreeSet<usize>) {
         // A move leaves stale entries for its two members in the opposite heaps, but the loop ends before it
         // would use one.
         let mut takers = self.takers(loads);
-        let mut givers: BinaryHeap<Load> = self.held.keys().map(|&member| Load::of(member, loads)).collect();
+        let mut givers: BinaryHeap<Load> =
+            self.held.keys().map(|&member| Load::of_member(member, loads)).collect();
         while let Some(giver) = givers.pop()
             && let Some(&Reverse(taker)) = takers.peek()
             && giver.partitions >= taker.partitions + 2
@@ -175,9 +176,9 @@ impl Pool {
             loads[giver.member] -= 1;
             loads[taker.member] += 1;
             changed.extend([giver.member, taker.member]);
-            givers.push(Load::of(giver.member, loads));
+            givers.push(Load::of_member(giver.member, loads));
             takers.pop();
-            takers.push(Reverse(Load::of(taker.member, loads)));
+            takers.push(Reverse(Load::of_member(taker.member, loads)));
         }
     }
 }

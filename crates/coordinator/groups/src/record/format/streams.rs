@@ -174,7 +174,7 @@ fn decode_member(value: &StreamsGroupMemberMetadataValue) -> MemberMetadata<Stre
 }
 
 /// Returns the sorted tasks of one role, by subtopology. Only active tasks have epochs.
-fn of_role<'a>(tasks: impl Iterator<Item = (&'a Task, &'a i32)>, role: Role) -> Vec<TaskIds> {
+fn encode_tasks_of_role<'a>(tasks: impl Iterator<Item = (&'a Task, &'a i32)>, role: Role) -> Vec<TaskIds> {
     let tasks: Vec<_> = tasks.filter(|(task, _)| task.role == role).collect();
     debug_assert!(tasks.is_sorted(), "the tasks of a subtopology are neighbors");
     let of_subtopology = |tasks: &[(&Task, &i32)]| {
@@ -191,7 +191,7 @@ fn of_role<'a>(tasks: impl Iterator<Item = (&'a Task, &'a i32)>, role: Role) -> 
 fn encode_target(tasks: &BTreeSet<Task>) -> StreamsGroupTargetAssignmentMemberValue {
     let [active, standby, warmup] = ROLES.map(|role| {
         // A target assignment has no epochs, so 0 is only a placeholder.
-        let ids = of_role(tasks.iter().map(|task| (task, &0)), role).into_iter();
+        let ids = encode_tasks_of_role(tasks.iter().map(|task| (task, &0)), role).into_iter();
         ids.map(|it| {
             target::TaskIds::default().with_subtopology_id(it.subtopology_id).with_partitions(it.partitions)
         })
@@ -225,12 +225,12 @@ fn encode_current(current: &CurrentAssignment<Streams>) -> StreamsGroupCurrentMe
         .with_member_epoch(current.epoch)
         .with_previous_member_epoch(current.previous_epoch)
         .with_state(FIRST_STATE + current.state as i8)
-        .with_active_tasks(of_role(current.assigned.iter(), Role::Active))
-        .with_standby_tasks(of_role(current.assigned.iter(), Role::Standby))
-        .with_warmup_tasks(of_role(current.assigned.iter(), Role::Warmup))
-        .with_active_tasks_pending_revocation(of_role(current.revoking.iter(), Role::Active))
-        .with_standby_tasks_pending_revocation(of_role(current.revoking.iter(), Role::Standby))
-        .with_warmup_tasks_pending_revocation(of_role(current.revoking.iter(), Role::Warmup))
+        .with_active_tasks(encode_tasks_of_role(current.assigned.iter(), Role::Active))
+        .with_standby_tasks(encode_tasks_of_role(current.assigned.iter(), Role::Standby))
+        .with_warmup_tasks(encode_tasks_of_role(current.assigned.iter(), Role::Warmup))
+        .with_active_tasks_pending_revocation(encode_tasks_of_role(current.revoking.iter(), Role::Active))
+        .with_standby_tasks_pending_revocation(encode_tasks_of_role(current.revoking.iter(), Role::Standby))
+        .with_warmup_tasks_pending_revocation(encode_tasks_of_role(current.revoking.iter(), Role::Warmup))
 }
 
 fn decode_current(value: &StreamsGroupCurrentMemberAssignmentValue) -> CurrentAssignment<Streams> {

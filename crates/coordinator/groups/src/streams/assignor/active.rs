@@ -38,8 +38,8 @@ impl Quota {
     }
 
     /// Adds a task to the member's load if the quota allows it, and returns whether it did.
-    fn take(&mut self, loads: &mut Loads, member: usize) -> bool {
-        let tasks = loads.of(member).tasks;
+    fn try_add_task(&mut self, loads: &mut Loads, member: usize) -> bool {
+        let tasks = loads.load_of(member).tasks;
         if tasks == self.base && self.extras > 0 {
             self.extras -= 1;
         } else if tasks >= self.base {
@@ -62,7 +62,7 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
             task.previous_holders.first().filter(|holder| holder.source == HolderKind::LastActive)
         {
             task.copies.push(holder.member);
-            surplus[holder.member] += usize::from(!quota.take(loads, holder.member));
+            surplus[holder.member] += usize::from(!quota.try_add_task(loads, holder.member));
         }
     }
     // Step 2. Tasks without an owner come first. The others follow by descending partition number, so that an
@@ -100,6 +100,6 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
 fn assign_to_process_with_state(task: &Placement<'_>, quota: &mut Quota, loads: &mut Loads) -> Option<usize> {
     task.previous_holders.iter().find_map(|holder| {
         let members = [holder.member, loads.least_loaded_in_process_of(holder.member)];
-        members.into_iter().find(|&member| quota.take(loads, member))
+        members.into_iter().find(|&member| quota.try_add_task(loads, member))
     })
 }

@@ -62,7 +62,7 @@ pub(super) struct Loads {
 }
 
 /// Returns the index of a key, assigning the next free index to a new key.
-fn number<K: Ord>(numbers: &mut BTreeMap<K, usize>, key: K) -> usize {
+fn index_of_key<K: Ord>(numbers: &mut BTreeMap<K, usize>, key: K) -> usize {
     let next = numbers.len();
     *numbers.entry(key).or_insert(next)
 }
@@ -76,12 +76,12 @@ impl Loads {
         let mut known_values: Vec<BTreeMap<Option<&Arc<str>>, usize>> = vec![BTreeMap::new(); tags.len()];
         for (member, view) in members.iter().enumerate() {
             let details = &view.metadata.details;
-            let process = number(&mut processes, &details.process_id);
+            let process = index_of_key(&mut processes, &details.process_id);
             if process == loads.processes.len() {
                 let values = tags.iter().zip(&mut known_values);
                 let values: Vec<usize> =
-                    values.map(|(tag, known)| number(known, details.tags.get(tag))).collect();
-                let zone = number(&mut zones, values.clone());
+                    values.map(|(tag, known)| index_of_key(known, details.tags.get(tag))).collect();
+                let zone = index_of_key(&mut zones, values.clone());
                 if zone == loads.zones.len() {
                     loads.zones.push(Zone { values, processes: BTreeSet::new() });
                 }
@@ -89,7 +89,7 @@ impl Loads {
             }
             loads.members.push(Load { tasks: 0, position: loads.processes[process].members.len(), member });
             loads.process_of.push(process);
-            loads.set(member, 0);
+            loads.set_task_count(member, 0);
         }
         loads.value_counts = known_values.iter().map(BTreeMap::len).collect();
         loads
@@ -100,7 +100,7 @@ impl Loads {
         &self.members
     }
 
-    pub(super) fn of(&self, member: usize) -> Load {
+    pub(super) fn load_of(&self, member: usize) -> Load {
         self.members[member]
     }
 
@@ -109,16 +109,16 @@ impl Loads {
     }
 
     pub(super) fn add_task(&mut self, member: usize) {
-        self.set(member, self.members[member].tasks + 1);
+        self.set_task_count(member, self.members[member].tasks + 1);
     }
 
     pub(super) fn remove_task(&mut self, member: usize) {
-        self.set(member, self.members[member].tasks - 1);
+        self.set_task_count(member, self.members[member].tasks - 1);
     }
 
     /// Changes a member's load. This may change the lowest load of its process and of its zone, so their
     /// entries are removed from the levels above first, and inserted again afterwards.
-    fn set(&mut self, member: usize, tasks: usize) {
+    fn set_task_count(&mut self, member: usize, tasks: usize) {
         let process = &mut self.processes[self.process_of[member]];
         let zone = &mut self.zones[process.zone];
         if let Some(first) = zone.processes.first() {

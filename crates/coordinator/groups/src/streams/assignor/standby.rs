@@ -35,7 +35,7 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads, replicas: us
     for source in [HolderKind::LastStandby, HolderKind::LastActive, HolderKind::State] {
         standbys.place_on_previous_holders(source, copies);
     }
-    standbys.fill(copies);
+    standbys.place_missing_copies(copies);
     for _ in 0..MAX_ROUNDS {
         if !standbys.improve() {
             break;
@@ -67,7 +67,7 @@ impl Standbys<'_, '_> {
     }
 
     /// Gives the missing copies to the best members.
-    fn fill(&mut self, copies: usize) {
+    fn place_missing_copies(&mut self, copies: usize) {
         for task in 0..self.tasks.len() {
             while self.tasks[task].copies.len() < copies
                 && let Some(best) = self.loads.best_for_copy(&self.tasks[task].copies)
@@ -90,7 +90,7 @@ impl Standbys<'_, '_> {
                 untried[member] -= 1;
                 if self.try_move(member, untried[member]) {
                     has_moved = true;
-                    givers.push(self.loads.of(member));
+                    givers.push(self.loads.load_of(member));
                     break;
                 }
             }
@@ -103,7 +103,7 @@ impl Standbys<'_, '_> {
         let task = self.held[member][position];
         let others: Vec<usize> = self.tasks[task].copies.iter().copied().filter(|&it| it != member).collect();
         let Some(best) = self.loads.best_for_copy(&others) else { return false };
-        let present = (self.loads.shared_tags(member, &others), self.loads.of(member).tasks);
+        let present = (self.loads.shared_tags(member, &others), self.loads.load_of(member).tasks);
         // Shared tags are compared first, and then the load that each member has with this copy.
         if (best.shared_tags, best.load.tasks + 1) >= present {
             return false;

@@ -89,7 +89,8 @@ fn request(line: &Line, key: ShareKey) -> Outcome<Command> {
     let start = named(line, "start", -1)?;
     let finished = named(line, "finished", -1)?;
     let epochs = named(line, "log", String::new())?;
-    let history = LeaderEpochHistory::of(&epochs.split_whitespace().map(epoch).collect::<Outcome<Vec<_>>>()?);
+    let history =
+        LeaderEpochHistory::from_epochs(&epochs.split_whitespace().map(epoch).collect::<Outcome<Vec<_>>>()?);
     Ok(match line.name.as_str() {
         "init" => Command::Initialize(Initialize { key, state_epoch, start }),
         "read" => Command::Read(Read { key, leader_epoch, history }),

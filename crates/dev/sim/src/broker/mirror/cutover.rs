@@ -46,12 +46,14 @@ impl BrokerHandle {
     /// Makes a topic writable once the leaders of all its partitions are ready.
     async fn finish_ready(&self, topics: &[MirroredTopic]) {
         let DrainCheck { shortened, intact } =
-            DrainCheck::of(topics, &self.ask_brokers(&Action::Describe).await);
+            DrainCheck::from_responses(topics, &self.ask_brokers(&Action::Describe).await);
         for (topic, epoch) in shortened {
             self.ask_controller(alteration(MirrorChange::Cancel(topic, epoch))).await;
         }
-        let mut ended =
-            SealedTopics::of(topics, &self.ask_brokers(&Action::WriteCutoverMarkers(intact)).await);
+        let mut ended = SealedTopics::from_responses(
+            topics,
+            &self.ask_brokers(&Action::WriteCutoverMarkers(intact)).await,
+        );
         if ended.ready.is_empty() {
             return;
         }

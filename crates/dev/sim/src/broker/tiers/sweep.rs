@@ -44,7 +44,7 @@ impl Tiers {
     pub(super) fn sweep_topics(&mut self, env: &Env<'_>, image: &Image) {
         for (tp, segments) in self.catalog.partitions().filter(|(_, segments)| !segments.is_empty()) {
             let notices = env.remote.notices.get(&tp.topic).copied().unwrap_or_default();
-            let requests = match notices.next_action(Presence::of(image, tp.topic), grace(env)) {
+            let requests = match notices.next_action(Presence::in_image(image, tp.topic), grace(env)) {
                 TopicCleanupAction::Write(kind, epoch) => vec![RemoteRequest::Notice(tp, kind, epoch)],
                 TopicCleanupAction::Purge => {
                     let purged = segments.next_purged(env.remote.now.plus(-GRACE_MS));

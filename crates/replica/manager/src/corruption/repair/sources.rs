@@ -46,7 +46,7 @@ pub(crate) struct RepairSources<'a> {
     /// `None` for a broker that did not answer.
     connections: HashMap<NodeId, Option<SourceConnection>>,
     /// `None` if the partition is not tiered, or if remote storage did not respond.
-    bucket: Option<Arc<dyn RemoteLogs>>,
+    remote_logs: Option<Arc<dyn RemoteLogs>>,
 }
 
 impl<'a> RepairSources<'a> {
@@ -55,8 +55,8 @@ impl<'a> RepairSources<'a> {
         replica: &'a Replica,
         is_stopped: &'a dyn Fn() -> bool,
     ) -> Self {
-        let bucket = replica.tiering().and_then(|_| replica.remote());
-        Self { components, replica, is_stopped, connections: HashMap::new(), bucket }
+        let remote_logs = replica.tiering().and_then(|_| replica.remote());
+        Self { components, replica, is_stopped, connections: HashMap::new(), remote_logs }
     }
 
     /// Returns about `bytes` of batches from `offset` on, of which the first has a valid checksum. The result
@@ -78,7 +78,7 @@ impl<'a> RepairSources<'a> {
             let partition_data = self.fetch(node, offset, bytes).filter(|it| it.error_code == 0)?;
             if partition_data.records.as_ref().is_none_or(Bytes::is_empty) {
                 is_compacted_away |=
-                    self.check(partition_data, offset).is_ok_and(|it| it.has_compacted_away(offset));
+                    self.check_response(partition_data, offset).is_ok_and(|it| it.has_compacted_away(offset));
                 return None;
             }
             let records = partition_data.records?;
@@ -94,9 +94,9 @@ impl<'a> RepairSources<'a> {
     /// Reads records from remote storage although their offsets are still local, as a consumer would once
     /// their segment has been offloaded.
     fn download(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
-        let bucket = self.bucket.as_ref()?;
+        let remote_logs = self.remote_logs.as_ref()?;
         let log = self.replica.lineage();
-        let end = bucket.uploaded_end(self.replica, &log).filter(|end| offset < *end)?;
+        let end = remote_logs.uploaded_end(self.replica, &log).filter(|end| offset < *end)?;
         // Present the uploaded offsets as offloaded, so that remote storage serves them.
         let log = Lineage { local_start: end, ..log };
         let max_bytes = bytes.min(MAX_BYTES);
@@ -104,12 +104,12 @@ impl<'a> RepairSources<'a> {
             RemoteRead { offsets: offset..end, max_bytes, at_least_one_batch: true, wants_aborted: false };
         let polls = 0..TIMEOUT.as_millis() / DOWNLOAD_PAUSE.as_millis();
         for _ in polls.take_while(|_| !(self.is_stopped)()) {
-            if let Poll::Ready(records) = bucket.read(self.replica, &log, &read) {
+            if let Poll::Ready(records) = remote_logs.read(self.replica, &log, &read) {
                 return records.ok()?.parts.into_iter().next();
             }
             std::thread::sleep(DOWNLOAD_PAUSE);
         }
-        self.bucket = None;
+        self.remote_logs = None;
         None
     }
 
@@ -119,7 +119,7 @@ impl<'a> RepairSources<'a> {
         while !(self.is_stopped)() {
             let view = self.replica.view();
             let from = verification.offset(view.log_start..view.local_start, view.high_watermark);
-            if let Some(is_healthy) = verification.on_response(self.verify(node, from)) {
+            if let Some(is_healthy) = verification.on_response(self.fetch_and_check(node, from)) {
                 return is_healthy;
             }
         }
@@ -135,13 +135,17 @@ impl<'a> RepairSources<'a> {
     }
 
     /// Fetches batches from a broker, and checks them.
-    fn verify(&mut self, node: NodeId, from: Offset) -> Result<SourceResponse, ErrorCode> {
+    fn fetch_and_check(&mut self, node: NodeId, from: Offset) -> Result<SourceResponse, ErrorCode> {
         let partition_data = self.fetch(node, from, MAX_BYTES).ok_or(ErrorCode::NETWORK_EXCEPTION)?;
-        self.check(partition_data, from)
+        self.check_response(partition_data, from)
     }
 
     /// Checks the response to a Fetch that began at `from`.
-    fn check(&self, partition_data: PartitionData, from: Offset) -> Result<SourceResponse, ErrorCode> {
+    fn check_response(
+        &self,
+        partition_data: PartitionData,
+        from: Offset,
+    ) -> Result<SourceResponse, ErrorCode> {
         if partition_data.error_code != 0 {
             return Err(ErrorCode(partition_data.error_code));
         }
@@ -179,7 +183,10 @@ impl<'a> RepairSources<'a> {
         let mut request = FetchRequest::default().with_max_bytes(max_bytes).with_topics(vec![topic]);
         request.unknown_tagged_fields.insert(REPAIR_TAG, Bytes::new());
 
-        let slot = self.connections.entry(node).or_insert_with(|| self.components.fetchers.link_to(node));
+        let slot = self
+            .connections
+            .entry(node)
+            .or_insert_with(|| self.components.fetchers.connection_to_broker(node));
         let (connection, runtime) = slot.clone()?;
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         spawn_job_on(&runtime, async move { drop(sender.send(connection.fetch(request).await)) });

@@ -54,14 +54,16 @@ impl AwaitedScrubs {
         let mut scrub = self.scrubs.remove(&id)?;
         let dir = Arc::clone(&self.dir);
         let transfer = dir.storage.background().begin();
-        if let Some(pause) = self.components.registry.by_id(id).and_then(|it| self.step(&it, &mut scrub)) {
+        if let Some(pause) =
+            self.components.registry.by_id(id).and_then(|it| self.verify_next(&it, &mut scrub))
+        {
             self.scrubs.insert(id, Scrub { due: now + pause, ..scrub });
         }
         Some(dir.storage.background().pause_after(transfer.end()))
     }
 
     /// Verifies the next bytes. Returns the pause before the next step; `None` if this scrub is over.
-    fn step(&mut self, replica: &Replica, scrub: &mut Scrub) -> Option<Duration> {
+    fn verify_next(&mut self, replica: &Replica, scrub: &mut Scrub) -> Option<Duration> {
         let location = Arc::clone(&replica.location());
         if location.dir.number != self.dir.number {
             location.dir.request_scrub(replica.id());

@@ -190,7 +190,7 @@ impl CleanerRun<'_> {
     }
 
     /// Returns the error for the batch at byte `at`, whose records cannot be read.
-    fn unreadable(&self, chunk: BatchChunk<'_>, at: usize, error: &BatchError) -> StorageError {
+    fn unreadable_batch_error(&self, chunk: BatchChunk<'_>, at: usize, error: &BatchError) -> StorageError {
         let BatchError::TooLarge { limit } = error else { return chunk.corruption_at(at) };
         let cause = format!(
             "a record decompresses to more than {limit} bytes. Give the node more memory (ottla.memory.bytes)"
@@ -211,7 +211,7 @@ impl CleanerRun<'_> {
                 for (at, header, payload) in chunk.batches() {
                     let has_room = cleaning
                         .index(&header, payload)
-                        .map_err(|error| self.unreadable(chunk, at, &error))?;
+                        .map_err(|error| self.unreadable_batch_error(chunk, at, &error))?;
                     self.count_map(cleaning.map_bytes());
                     if !has_room {
                         return Ok(ControlFlow::Break(()));
@@ -263,12 +263,13 @@ impl CleanerRun<'_> {
     ) -> Result<u64, AbortReason> {
         let rewritten = match SegmentRewrite::begin(group, index_interval) {
             Err(error) if error.is_disk_full() && group.len() > 1 => {
-                let mut alone = |segment| self.rewrite_group(segment, cleaning, buffer, index_interval);
+                let mut rewrite_alone =
+                    |segment| self.rewrite_group(segment, cleaning, buffer, index_interval);
                 // Replacing the first segment makes the group as a whole outdated, so each call classifies
                 // its errors by its own segment.
-                return group.chunks(1).map(&mut alone).sum();
+                return group.chunks(1).map(&mut rewrite_alone).sum();
             }
-            Ok(new) => self.rewrite(new, group, cleaning, buffer),
+            Ok(new_segment) => self.rewrite(new_segment, group, cleaning, buffer),
             Err(error) => Err(error.into()),
         };
         match rewritten.map_err(|reason| reason.unless_outdated(group)) {
@@ -288,38 +289,38 @@ impl CleanerRun<'_> {
     /// the new size in bytes.
     fn rewrite(
         &self,
-        mut new: SegmentRewrite,
+        mut new_segment: SegmentRewrite,
         group: &[SealedSegment],
         cleaning: &mut Cleaning,
         buffer: &mut Vec<u8>,
     ) -> Result<u64, AbortReason> {
-        let last = self.copy(group, &mut new, cleaning, buffer)?;
+        let last = self.copy(group, &mut new_segment, cleaning, buffer)?;
         // The new segment must extend into the last old segment (`must_reach`), because startup after a crash
         // would otherwise keep that one in addition. If the retained records end earlier, an empty batch
         // extends the new segment.
-        let is_short = new.must_reach().is_some_and(|reach| new.next_offset() <= reach);
+        let is_short = new_segment.must_reach().is_some_and(|reach| new_segment.next_offset() <= reach);
         if let Some(last) = last
             && is_short
         {
-            new.add(self, |out| Ok(Some(write_empty(&last, out))))?;
+            new_segment.add(self, |out| Ok(Some(write_empty(&last, out))))?;
         }
-        let size = new.size();
+        let size = new_segment.size();
         self.forget_aborted(cleaning.take_aborted_without_batches())?;
-        if new.replace(self)? { Ok(size) } else { Err(AbortReason::Stopped) }
+        if new_segment.replace(self)? { Ok(size) } else { Err(AbortReason::Stopped) }
     }
 
     /// Copies the retained records. Returns the last batch header of the old segments.
     fn copy(
         &self,
         group: &[SealedSegment],
-        new: &mut SegmentRewrite,
+        new_segment: &mut SegmentRewrite,
         cleaning: &mut Cleaning,
         buffer: &mut Vec<u8>,
     ) -> Result<Option<BatchHeader>, AbortReason> {
         let mut last = None;
         for segment in group {
             segment.read(self, buffer, |chunk| {
-                last = self.copy_chunk(chunk, cleaning, new)?.or(last);
+                last = self.copy_chunk(chunk, cleaning, new_segment)?.or(last);
                 Ok(ControlFlow::Continue(()))
             })?;
         }
@@ -331,15 +332,15 @@ impl CleanerRun<'_> {
         &self,
         chunk: BatchChunk<'_>,
         cleaning: &mut Cleaning,
-        new: &mut SegmentRewrite,
+        new_segment: &mut SegmentRewrite,
     ) -> Result<Option<BatchHeader>, AbortReason> {
         let mut last = None;
         for (at, header, payload) in chunk.batches() {
             last = Some(header);
-            new.add(self, |out| {
+            new_segment.add(self, |out| {
                 match cleaning
                     .clean(&header, payload, out)
-                    .map_err(|error| self.unreadable(chunk, at, &error))?
+                    .map_err(|error| self.unreadable_batch_error(chunk, at, &error))?
                 {
                     BatchOutcome::Unchanged => {
                         out.extend_from_slice(&chunk.bytes[at..at + header.size_in_bytes()]);
@@ -408,16 +409,16 @@ impl IoThrottle for CleanerRun<'_> {
         // The watchdog must notice a hang, even if no client uses this disk.
         self.log.location.dir.activity.mark_in_use();
         let rate = || self.registry.config().cleaner.io_max_bytes_per_second;
-        let planned = rate();
+        let initial_rate = rate();
         let now = self.registry.clock.monotonic();
         let background = self.log.location.dir.storage.background();
         let pause = match self.transfer.take().map(Transfer::end) {
             Some(busy) if self.yields() => background.pause_after(busy),
             _ => Duration::ZERO,
         };
-        let mut wait = self.throttle.wait_after(bytes, planned, now).max(pause);
+        let mut wait = self.throttle.wait_after(bytes, initial_rate, now).max(pause);
         // End the wait early if the rate is changed or the cleaning must abort.
-        while !wait.is_zero() && rate() == planned && self.should_continue() {
+        while !wait.is_zero() && rate() == initial_rate && self.should_continue() {
             let pause = wait.min(MAX_PAUSE);
             self.alarm.pause(pause);
             wait -= pause;

@@ -113,7 +113,7 @@ type Batches = SmallVec<[(StampedBatch, BatchInfo, Option<TransactionEnd>); 4]>;
 
 /// Reads the batches from a leader of `epoch`. Stops at a batch of a later epoch, because this broker does
 /// not know the leader of that epoch yet.
-fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, InvalidLeaderBatch> {
+fn parse_batches(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, InvalidLeaderBatch> {
     let mut parsed = Batches::new();
     let mut expected = 0;
     let mut at = 0;
@@ -151,7 +151,7 @@ fn append_time(batch: &BatchInfo, fetched: &LeaderRecords<'_>, is_mirrored: bool
     }
 }
 
-fn follows(state: &ReplicaState, leader: LeaderRef) -> bool {
+fn follows_leader(state: &ReplicaState, leader: LeaderRef) -> bool {
     state.log.is_some() && state.partition.follows() == Some((leader.node, leader.epoch))
 }
 
@@ -170,7 +170,7 @@ impl Replica {
         self: &Arc<Self>,
         fetched: &LeaderRecords<'_>,
     ) -> Result<LogPosition, FollowError> {
-        let parsed = parse(fetched.records, fetched.leader.epoch)?;
+        let parsed = parse_batches(fetched.records, fetched.leader.epoch)?;
         if self.is_offline() {
             return Err(FollowError::Offline);
         }
@@ -178,7 +178,8 @@ impl Replica {
         let wall = self.clock.wall();
         let is_mirrored = self.settings.load().mirror.as_ref().is_some_and(|it| it.state.follows_source());
         let (result, wakeup, bytes) = self.with_guard(|state| {
-            if !follows(state, fetched.leader) || state.partition.position().log_end != fetched.offset {
+            if !follows_leader(state, fetched.leader) || state.partition.position().log_end != fetched.offset
+            {
                 // After a failed sync, the records are in the log, but the fetcher repeats its old offset so
                 // as not to acknowledge them. `OutOfDate` makes it continue from the log end, so the sync
                 // must succeed first.
@@ -279,7 +280,7 @@ impl Replica {
             return Err(FollowError::Offline);
         }
         let (position, wakeup) = self.with(|state| {
-            if !follows(state, leader) || is_replaced() {
+            if !follows_leader(state, leader) || is_replaced() {
                 return Err(FollowError::OutOfDate);
             }
             let mut effects = Effects::default();
@@ -357,7 +358,7 @@ mod tests {
     }
 
     fn bases(records: Vec<u8>, epoch: LeaderEpoch) -> Result<Vec<Offset>, InvalidLeaderBatch> {
-        parse(&records.into(), epoch)
+        parse_batches(&records.into(), epoch)
             .map(|parsed| parsed.iter().map(|(_, batch_info, _)| batch_info.base_offset).collect())
     }
 

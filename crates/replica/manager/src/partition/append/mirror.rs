@@ -77,7 +77,7 @@ impl Replica {
     /// [`MirrorWriteError`].
     pub fn append_mirrored(
         self: &Arc<Self>,
-        seen: LogEnd,
+        expected_end: LogEnd,
         start: Option<Offset>,
         batches: &[Batch],
         frame: &FrameRef,
@@ -87,7 +87,7 @@ impl Replica {
             return Err(MirrorWriteError::Disk);
         }
         self.change_mirrored_log(&mut |state, effects| {
-            if !state.partition.accepts_mirrored(seen.leader_epoch, seen.offset) {
+            if !state.partition.accepts_mirrored(expected_end.leader_epoch, expected_end.offset) {
                 return Err(MirrorWriteError::OutOfDate);
             }
             // The number of new producers in these batches is not known, so ask for 0 bytes. That fails only
@@ -123,10 +123,14 @@ impl Replica {
     ///
     /// # Errors
     /// [`MirrorWriteError`].
-    pub fn truncate_mirrored(&self, seen: LogEnd, offset: Offset) -> Result<PathBuf, MirrorWriteError> {
+    pub fn truncate_mirrored(
+        &self,
+        expected_end: LogEnd,
+        offset: Offset,
+    ) -> Result<PathBuf, MirrorWriteError> {
         let mut path = PathBuf::new();
         self.change_mirrored_log(&mut |state, effects| {
-            if !state.partition.accepts_mirrored(seen.leader_epoch, seen.offset) {
+            if !state.partition.accepts_mirrored(expected_end.leader_epoch, expected_end.offset) {
                 return Err(MirrorWriteError::OutOfDate);
             }
             let log = state.log.as_ref().ok_or(MirrorWriteError::OutOfDate)?;
@@ -160,7 +164,7 @@ impl Replica {
         self.settings.load().cleanup_compact && (is_sealed || has_copies)
     }
 
-    /// Appends the abort markers of a cutover. Producer ids below `old_ids` may have been issued by both
+    /// Appends the abort markers of a cutover. Producer ids below `old_id_limit` may have been issued by both
     /// clusters, so those producers are reset as well. Passes the first offset and the producer of each
     /// aborted transaction to `aborted`.
     ///
@@ -168,7 +172,7 @@ impl Replica {
     /// [`MirrorWriteError`].
     pub fn write_cutover_markers(
         self: &Arc<Self>,
-        old_ids: ProducerId,
+        old_id_limit: ProducerId,
         aborted: &mut dyn FnMut(Offset, ProducerId),
     ) -> Result<(), MirrorWriteError> {
         const ABORT: TransactionEnd =
@@ -178,7 +182,7 @@ impl Replica {
             loop {
                 let partition = &mut state.partition;
                 let producers = partition
-                    .next_cutover_markers(old_ids, MAX_MARKERS)
+                    .next_cutover_markers(old_id_limit, MAX_MARKERS)
                     .ok_or(MirrorWriteError::OutOfDate)?;
                 if producers.is_empty() {
                     // All markers are written. Report the transactions that were open before and no longer

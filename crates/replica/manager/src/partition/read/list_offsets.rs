@@ -58,34 +58,34 @@ impl Replica {
         };
         // A new leader does not know the high watermark yet, so it could return a lower offset than the
         // previous leader did (KIP-207).
-        let unknown_end = view.high_watermark < view.epoch_start
+        let is_end_unknown = view.high_watermark < view.epoch_start
             && matches!(isolation, Isolation::Uncommitted | Isolation::Committed);
         // The epoch to report for an offset that has none in the log. Consumers compare it with the epochs of
         // later batches. Batches that are mirrored from another cluster keep that cluster's epochs, which are
         // lower than this leader's, so report -1 there.
         let own_epoch = if view.leads_mirror { -1 } else { view.leader_epoch };
-        let position = |offset| {
+        let result_at = |offset| {
             let epoch = LeaderEpochs::new(self.location().reader.epochs()).epoch_of(offset);
             TimestampAndOffset { offset, timestamp: -1, leader_epoch: epoch.unwrap_or(own_epoch) }
         };
         let found = match query {
-            OffsetQuery::Latest if unknown_end => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
-            OffsetQuery::Latest if view.leads_mirror => Some(position(end)),
+            OffsetQuery::Latest if is_end_unknown => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
+            OffsetQuery::Latest if view.leads_mirror => Some(result_at(end)),
             OffsetQuery::Latest => {
                 Some(TimestampAndOffset { offset: end, timestamp: -1, leader_epoch: view.leader_epoch })
             }
-            OffsetQuery::Earliest => Some(position(view.log_start)),
-            OffsetQuery::EarliestLocal => Some(position(view.local_start)),
+            OffsetQuery::Earliest => Some(result_at(view.log_start)),
+            OffsetQuery::EarliestLocal => Some(result_at(view.local_start)),
             OffsetQuery::LatestTiered => {
-                self.uploaded_end(&view).filter(|end| *end > view.log_start).map(|end| position(end - 1))
+                self.uploaded_end(&view).filter(|end| *end > view.log_start).map(|end| result_at(end - 1))
             }
             OffsetQuery::EarliestPendingUpload => {
-                self.uploaded_end(&view).filter(|first| *first < end).map(position)
+                self.uploaded_end(&view).filter(|first| *first < end).map(result_at)
             }
             // A match at or after `end` is not visible to this reader, and may still be truncated.
             OffsetQuery::MaxTimestamp | OffsetQuery::At(_) => {
-                match self.search(query, reserve_memory)?.filter(|hit| hit.offset < end) {
-                    None if unknown_end => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
+                match self.search_by_timestamp(query, reserve_memory)?.filter(|hit| hit.offset < end) {
+                    None if is_end_unknown => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
                     hit => hit,
                 }
             }
@@ -101,7 +101,7 @@ impl Replica {
     }
 
     /// Finds a record by timestamp. [`OffsetQuery::At`] searches remote storage before the local log.
-    fn search(
+    fn search_by_timestamp(
         &self,
         query: OffsetQuery,
         reserve_memory: &mut ReserveMemory<'_>,

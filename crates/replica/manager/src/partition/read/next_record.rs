@@ -39,7 +39,7 @@ impl Replica {
             let Some(header) = header.filter(|header| header.base_offset < offsets.end) else {
                 return Some(UnreadRecord::Nothing);
             };
-            if !header.is_control() && header.records_count > 0 && !self.is_of_aborted(&header)? {
+            if !header.is_control() && header.records_count > 0 && !self.is_batch_aborted(&header)? {
                 return Some(UnreadRecord::Record {
                     offset: header.base_offset.max(offsets.start),
                     timestamp: header.max_timestamp,
@@ -52,7 +52,7 @@ impl Replica {
     }
 
     /// True if the batch belongs to an aborted transaction. `None` if the lookup fails.
-    fn is_of_aborted(&self, header: &BatchHeader) -> Option<bool> {
+    fn is_batch_aborted(&self, header: &BatchHeader) -> Option<bool> {
         if !header.is_transactional() {
             return Some(false);
         }

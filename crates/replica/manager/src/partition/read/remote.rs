@@ -21,12 +21,12 @@ impl Replica {
         let wants_aborted = reader == FetchIsolation::Committed;
         let offsets = from..view.local_start.min(reader.bound(&view));
         let read = RemoteRead { offsets, max_bytes, at_least_one_batch, wants_aborted };
-        let nothing =
+        let empty_result =
             ReadResult { aborted: wants_aborted.then(Vec::new), ..ReadResult::empty(view, ErrorCode::NONE) };
         let records = self.remote().map(|remote| remote.read(self, &self.lineage_of(&view), &read));
         let RemoteRecords { parts, end, mut aborted } = match records {
             Some(Poll::Ready(Ok(records))) => records,
-            None | Some(Poll::Pending) => return ReadResult { is_loading: true, ..nothing },
+            None | Some(Poll::Pending) => return ReadResult { is_loading: true, ..empty_result },
             // The records were deleted in the meantime, so a new read reports that the offset is out of
             // range.
             Some(Poll::Ready(Err(_))) if self.view().log_start > from => return self.read(request),
@@ -35,11 +35,11 @@ impl Replica {
         // If compaction has left no records in the range, continue after it.
         if parts.is_empty() {
             let position = FetchPosition { from: end, ..position };
-            return if end > from { self.read(&ReadRequest { position, ..*request }) } else { nothing };
+            return if end > from { self.read(&ReadRequest { position, ..*request }) } else { empty_result };
         }
         // A transaction with remote records may have its abort marker in the local log, so merge both lists.
         if wants_aborted {
-            let Some(mut later) = self.aborted(from..end) else {
+            let Some(mut local_aborted) = self.aborted(from..end) else {
                 return ReadResult::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
             };
             // If a segment was offloaded meanwhile, its abort markers may be in neither list, so read again.
@@ -48,12 +48,14 @@ impl Replica {
             }
             // Take the transactions with local markers from the local list, and all others from the remote
             // one.
-            later.retain(|one| one.last_offset >= view.local_start);
-            aborted.retain(|one| later.iter().all(|local| local.first_offset != one.first_offset));
-            aborted.extend(later);
+            local_aborted.retain(|transaction| transaction.last_offset >= view.local_start);
+            aborted.retain(|transaction| {
+                local_aborted.iter().all(|local| local.first_offset != transaction.first_offset)
+            });
+            aborted.extend(local_aborted);
         }
         let bytes = parts.iter().map(Bytes::len).sum();
         let records = parts.into_iter().map(FramePart::Bytes).collect();
-        ReadResult { records, bytes, end, aborted: wants_aborted.then_some(aborted), ..nothing }
+        ReadResult { records, bytes, end, aborted: wants_aborted.then_some(aborted), ..empty_result }
     }
 }

@@ -90,7 +90,7 @@ impl PendingLeader {
     #[must_use]
     pub fn continue_after(&self, prefix: RemotePrefix) -> bool {
         let end = prefix.local_start;
-        let changed = self.change(|state, effects| {
+        let changed = self.change_if_pending(|state, effects| {
             state.partition.on(self.replica.clock.ticks(), Event::BehindRemote(Box::new(prefix)), effects);
             self.replica.perform(state, effects);
             let is_replaced = effects.view_changed && state.partition.local_start() == end;
@@ -103,7 +103,7 @@ impl PendingLeader {
     /// longer pending, or if the disk fails.
     #[must_use]
     pub fn advance_start(&self, to: Offset) -> bool {
-        let changed = self.change(|state, effects| {
+        let changed = self.change_if_pending(|state, effects| {
             effects.advance_log_start = Some(to);
             self.replica.perform(state, effects);
             (state.partition.log_start() >= to).then_some(())
@@ -121,7 +121,7 @@ impl PendingLeader {
         placeholder_batches: &[StampedBatch],
     ) -> Option<()> {
         let end = placeholder_batches.last().map_or(prefix.local_start, |last| last.header.next_offset());
-        self.change(|state, effects| {
+        self.change_if_pending(|state, effects| {
             if state.partition.local_start() != end {
                 return None;
             }
@@ -131,7 +131,7 @@ impl PendingLeader {
             self.replica.on_disk(|| {
                 log.prepend(placeholder_batches).and_then(|()| log.attach_remote_prefix(prefix))
             })?;
-            let producers = self.replica.replay(log, &mut state.producer_state_incomplete);
+            let producers = self.replica.replay_producers(log, &mut state.producer_state_incomplete);
             state.partition.on_prefix_attached(prefix, producers, effects);
             Some(())
         })
@@ -139,7 +139,7 @@ impl PendingLeader {
 
     /// Changes the log and publishes the result. `None` if the replica is no longer pending, or if the change
     /// fails.
-    pub(super) fn change(
+    pub(super) fn change_if_pending(
         &self,
         change: impl FnOnce(&mut ReplicaState, &mut Effects) -> Option<()>,
     ) -> Option<()> {

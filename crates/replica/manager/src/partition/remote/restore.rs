@@ -31,7 +31,7 @@ impl PendingLeader {
     /// replica leads, so an unfinished restore is repeated after a restart.
     #[must_use]
     pub fn begin_restore(&self, start: Offset) -> Option<()> {
-        self.change(|state, effects| {
+        self.change_if_pending(|state, effects| {
             state.partition.on(self.replica.clock.ticks(), Event::Resync, effects);
             effects.truncate_fully_at = Some(start);
             self.replica.perform(state, effects);
@@ -48,7 +48,7 @@ impl PendingLeader {
             return None;
         }
         let wall = replica.clock.wall();
-        self.change(|state, effects| {
+        self.change_if_pending(|state, effects| {
             let log = state.log.as_mut()?;
             let written = replica.on_disk(|| log.append(batches).and_then(|_| log.flush()));
             // After an error, the log may still have the first batches.
@@ -70,7 +70,7 @@ impl PendingLeader {
     /// Commits the restored records. `log_start` may be within the first batch.
     #[must_use]
     pub fn finish_restore(&self, log_start: Offset) -> Option<()> {
-        self.change(|state, effects| {
+        self.change_if_pending(|state, effects| {
             state.partition.on(self.replica.clock.ticks(), Event::RestoredFromBackup { log_start }, effects);
             self.replica.perform(state, effects);
             (state.partition.log_start() == log_start).then_some(())

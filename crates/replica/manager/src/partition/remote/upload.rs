@@ -88,8 +88,9 @@ impl Replica {
     /// Returns the timestamp of the first batch in each segment that has one, by base offset.
     #[must_use]
     pub fn first_timestamps(&self) -> BTreeMap<Offset, Millis> {
-        let segments = self.location().reader.segments().into_iter().filter(|one| one.first_timestamp >= 0);
-        segments.map(|one| (one.base_offset, Millis(one.first_timestamp))).collect()
+        let segments =
+            self.location().reader.segments().into_iter().filter(|segment| segment.first_timestamp >= 0);
+        segments.map(|segment| (segment.base_offset, Millis(segment.first_timestamp))).collect()
     }
 
     /// Prepares the upload of the sealed segment at `base`. May block on the disk. `None` if this broker does
@@ -97,8 +98,12 @@ impl Replica {
     /// the list of aborted transactions may be incomplete because of a corrupt batch.
     #[must_use]
     pub fn prepare_upload(self: &Arc<Self>, epoch: LeaderEpoch, base: Offset) -> Option<SegmentUpload> {
-        let sealed =
-            self.location().reader.sealed_segments(base + 1).pop().filter(|one| one.base_offset() == base)?;
+        let sealed = self
+            .location()
+            .reader
+            .sealed_segments(base + 1)
+            .pop()
+            .filter(|segment| segment.base_offset() == base)?;
         let offsets = base..sealed.end();
         self.with(|state| {
             if !leads(state, epoch)
@@ -165,16 +170,16 @@ impl IoThrottle for UnthrottledReads {
 }
 
 impl SegmentUpload {
-    /// Reads the segment, blocking on the disk, and passes runs of whole batches to `each`, along with their
-    /// headers. Returns false if `each` stopped the read. Offsets and epochs are verified last, so the bytes
-    /// are known to be valid only after `Ok(true)`.
+    /// Reads the segment, blocking on the disk, and passes runs of whole batches to `on_batches`, along with
+    /// their headers. Returns false if `on_batches` stopped the read. Offsets and epochs are verified last,
+    /// so the bytes are known to be valid only after `Ok(true)`.
     ///
     /// # Errors
     /// `KAFKA_STORAGE_ERROR` if the segment is corrupt, which also starts its repair.
     /// `NOT_LEADER_OR_FOLLOWER` if the segment is gone.
     pub fn read(
         &self,
-        mut each: impl FnMut(&[u8], &[BatchHeader]) -> ControlFlow<()>,
+        mut on_batches: impl FnMut(&[u8], &[BatchHeader]) -> ControlFlow<()>,
     ) -> Result<bool, ErrorCode> {
         let mut buffer = Vec::new();
         let mut headers = Vec::new();
@@ -182,7 +187,7 @@ impl SegmentUpload {
             chunk.verify()?;
             headers.clear();
             headers.extend(chunk.batches().map(|(_, header, _)| header));
-            Ok(each(chunk.bytes, &headers))
+            Ok(on_batches(chunk.bytes, &headers))
         });
         // If the log was truncated or removed, or the segment deleted, a failed read is no sign of
         // corruption.

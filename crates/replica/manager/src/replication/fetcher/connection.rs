@@ -39,11 +39,11 @@ pub trait LeaderConnection: Send + Sync + 'static {
 /// Makes connections to brokers.
 pub trait LeaderConnector: Send + Sync + 'static {
     /// Returns a separate connection to the broker at this address.
-    fn link(&self, broker: NodeId, host: &str, port: u16) -> Arc<dyn LeaderConnection>;
+    fn new_connection(&self, broker: NodeId, host: &str, port: u16) -> Arc<dyn LeaderConnection>;
 }
 
 impl LeaderConnector for Connections<NodeId> {
-    fn link(&self, broker: NodeId, host: &str, port: u16) -> Arc<dyn LeaderConnection> {
+    fn new_connection(&self, broker: NodeId, host: &str, port: u16) -> Arc<dyn LeaderConnection> {
         Arc::new(self.separate(Some(PeerId::Broker(broker)), host, port))
     }
 }

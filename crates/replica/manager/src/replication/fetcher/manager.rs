@@ -25,7 +25,7 @@ use crate::{ControllerClient, Replica, registry::ReplicaRegistry, replication::t
 /// Connections that replication needs.
 pub struct ReplicationContext {
     /// Connections to leaders.
-    pub links: Arc<dyn LeaderConnector>,
+    pub connector: Arc<dyn LeaderConnector>,
     /// Requests to the controller.
     pub controller: Arc<dyn ControllerClient>,
     /// Runs the tasks.
@@ -62,7 +62,7 @@ const LOCK_WAIT: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 struct Fetchers {
-    tasks: HashMap<FetcherId, Arc<FetcherDriver>>,
+    drivers: HashMap<FetcherId, Arc<FetcherDriver>>,
     /// The fetcher of each partition.
     assigned: HashMap<TopicPartitionId, FetcherId>,
     endpoints: HashMap<NodeId, Endpoint>,
@@ -81,7 +81,7 @@ pub(crate) struct FetcherManager {
 }
 
 /// Chooses a fetcher as Kafka does, so that partitions spread in the same way.
-fn fetcher_of(name: &TopicPartition, per_leader: u32) -> u32 {
+fn fetcher_number(name: &TopicPartition, per_leader: u32) -> u32 {
     let hash = java_string_hash(&name.topic).wrapping_mul(31).wrapping_add(name.partition);
     (hash & i32::MAX).unsigned_abs() % per_leader.max(1)
 }
@@ -99,7 +99,7 @@ impl FetcherManager {
             return;
         }
         self.fetchers.lock().per_leader = self.registry.config().replica_fetch.fetchers;
-        self.follow(self.follower_replicas(|_| true));
+        self.follow_leaders(self.follower_replicas(|_| true));
     }
 
     /// Returns the replicas that do not lead and that `is_selected` picks, with their leaders.
@@ -131,23 +131,25 @@ impl FetcherManager {
         });
         let endpoints: HashMap<_, _> = endpoints.collect();
         let mut fetchers = self.fetchers.lock();
-        for ((leader, _), task) in &fetchers.tasks {
+        for ((leader, _), fetcher) in &fetchers.drivers {
             if fetchers.endpoints.get(leader) != endpoints.get(leader) {
-                self.connect(task, endpoints.get(leader));
+                self.connect(fetcher, endpoints.get(leader));
             }
         }
         fetchers.endpoints = endpoints;
     }
 
-    fn connect(&self, task: &FetcherDriver, endpoint: Option<&Endpoint>) {
-        let link = |context: &ReplicationContext, endpoint: &Endpoint| {
-            context.links.link(task.leader, &endpoint.host, endpoint.port)
+    fn connect(&self, fetcher: &FetcherDriver, endpoint: Option<&Endpoint>) {
+        let open_connection = |context: &ReplicationContext, endpoint: &Endpoint| {
+            context.connector.new_connection(fetcher.leader, &endpoint.host, endpoint.port)
         };
-        task.set_link(self.context.get().zip(endpoint).map(|(context, endpoint)| link(context, endpoint)));
+        fetcher.set_connection(
+            self.context.get().zip(endpoint).map(|(context, endpoint)| open_connection(context, endpoint)),
+        );
     }
 
     /// Moves replicas to the fetchers of their new leaders.
-    pub(crate) fn follow(&self, changes: Vec<(Arc<Replica>, FollowedLeader)>) {
+    pub(crate) fn follow_leaders(&self, changes: Vec<(Arc<Replica>, FollowedLeader)>) {
         let Some(context) = self.context.get() else { return };
         if changes.is_empty() {
             return;
@@ -162,40 +164,40 @@ impl FetcherManager {
             let key = replica.id();
             // Remove the partition from its previous fetcher.
             if let Some(id) = fetchers.assigned.remove(&key)
-                && let Some(task) = fetchers.tasks.get(&id)
+                && let Some(fetcher) = fetchers.drivers.get(&id)
             {
-                task.core.lock().remove(&key);
-                touched.insert(id, Arc::clone(task));
+                fetcher.core.lock().remove(&key);
+                touched.insert(id, Arc::clone(fetcher));
             }
             if following.leader == NO_LEADER || replica.is_offline() {
                 continue;
             }
             // Assign it to a fetcher of the new leader, and start that fetcher if it does not exist yet.
-            let id = (following.leader, fetcher_of(&replica.name, fetchers.per_leader));
-            let count = fetchers.tasks.len();
-            let task = fetchers.tasks.entry(id).or_insert_with(|| {
+            let id = (following.leader, fetcher_number(&replica.name, fetchers.per_leader));
+            let count = fetchers.drivers.len();
+            let fetcher = fetchers.drivers.entry(id).or_insert_with(|| {
                 self.memory.set_fetchers(count + 1);
                 let throttles = Arc::clone(&self.throttles);
-                let task =
+                let fetcher =
                     Arc::new(FetcherDriver::new(id.0, &self.registry, throttles, Arc::clone(&self.memory)));
-                self.connect(&task, fetchers.endpoints.get(&id.0));
-                task.start(&context.runtime);
-                task
+                self.connect(&fetcher, fetchers.endpoints.get(&id.0));
+                fetcher.start(&context.runtime);
+                fetcher
             });
-            task.core.lock().assign(key, following.leader_epoch, replica.position());
-            touched.insert(id, Arc::clone(task));
+            fetcher.core.lock().assign(key, following.leader_epoch, replica.position());
+            touched.insert(id, Arc::clone(fetcher));
             fetchers.assigned.insert(key, id);
         }
         // Stop the fetchers that have no partitions left, and let the others see their changes.
-        for (id, task) in touched {
-            if task.core.lock().is_empty() {
-                task.stop();
-                fetchers.tasks.remove(&id);
+        for (id, fetcher) in touched {
+            if fetcher.core.lock().is_empty() {
+                fetcher.stop();
+                fetchers.drivers.remove(&id);
             } else {
-                task.wake();
+                fetcher.wake();
             }
         }
-        self.memory.set_fetchers(fetchers.tasks.len());
+        self.memory.set_fetchers(fetchers.drivers.len());
     }
 
     /// Tells a replica's fetcher that something else has changed the log, so that it continues from the new
@@ -205,11 +207,11 @@ impl FetcherManager {
         let epoch = replica.view().leader_epoch;
         let now = self.registry.clock.ticks();
         let fetchers = self.fetchers.lock();
-        if let Some(task) = fetchers.assigned.get(&replica.id()).and_then(|id| fetchers.tasks.get(id)) {
+        if let Some(fetcher) = fetchers.assigned.get(&replica.id()).and_then(|id| fetchers.drivers.get(id)) {
             // Nothing has failed here, but the same call fits: it sets the new position, and fetches from
             // there after a backoff.
-            task.core.lock().apply_failed(&replica.id(), epoch, position, now);
-            task.wake();
+            fetcher.core.lock().pause_without_full_progress(&replica.id(), epoch, position, now);
+            fetcher.wake();
         }
     }
 
@@ -218,15 +220,15 @@ impl FetcherManager {
     pub(crate) fn replace_fetchers_in(&self, dir: usize) {
         // The holder of the lock may be blocked on the same disk. In that case, the next call does the work.
         if let Some((context, fetchers)) = self.context.get().zip(self.fetchers.try_lock()) {
-            fetchers.tasks.values().for_each(|task| task.replace_if_in(dir, &context.runtime));
+            fetchers.drivers.values().for_each(|fetcher| fetcher.replace_if_in(dir, &context.runtime));
         }
     }
 
     /// Returns a new connection to a broker, and the runtime for its requests.
-    pub(crate) fn link_to(&self, node: NodeId) -> Option<(Arc<dyn LeaderConnection>, Handle)> {
+    pub(crate) fn connection_to_broker(&self, node: NodeId) -> Option<(Arc<dyn LeaderConnection>, Handle)> {
         let context = self.context.get()?;
         let endpoint = self.fetchers.lock().endpoints.get(&node)?.clone();
-        Some((context.links.link(node, &endpoint.host, endpoint.port), context.runtime.clone()))
+        Some((context.connector.new_connection(node, &endpoint.host, endpoint.port), context.runtime.clone()))
     }
 
     /// Changes the number of fetchers per leader. Partitions move to their new fetchers.
@@ -239,21 +241,21 @@ impl FetcherManager {
             fetchers.per_leader = per_leader;
             fetchers.assigned.clone()
         };
-        let moves = |replica: &Replica| {
-            let number = fetcher_of(&replica.name, per_leader);
+        let changes_fetcher = |replica: &Replica| {
+            let number = fetcher_number(&replica.name, per_leader);
             assigned.get(&replica.id()).is_some_and(|(_, before)| *before != number)
         };
-        let moved = self.follower_replicas(moves);
+        let moved = self.follower_replicas(changes_fetcher);
         tracing::info!(
             "num.replica.fetchers is now {per_leader}; {} partitions move to other fetchers",
             moved.len()
         );
-        self.follow(moved);
+        self.follow_leaders(moved);
     }
 
     /// Returns the largest lag of a replica behind its leader's high watermark, in records.
     pub(crate) fn max_lag(&self) -> i64 {
-        self.fetchers.lock().tasks.values().map(|task| task.core.lock().max_lag()).fold(0, i64::max)
+        self.fetchers.lock().drivers.values().map(|fetcher| fetcher.core.lock().max_lag()).fold(0, i64::max)
     }
 
     /// Returns each followed leader, with the time of its last response to any fetcher. Empty if the fetchers
@@ -262,9 +264,9 @@ impl FetcherManager {
     pub(crate) fn leader_responses(&self) -> HashMap<NodeId, Millis> {
         let mut responses: HashMap<NodeId, Millis> = HashMap::new();
         let Some(fetchers) = self.fetchers.try_lock_for(LOCK_WAIT) else { return responses };
-        for task in fetchers.tasks.values() {
-            if let Some(at) = task.core.lock().last_response() {
-                responses.entry(task.leader).and_modify(|last| *last = at.max(*last)).or_insert(at);
+        for fetcher in fetchers.drivers.values() {
+            if let Some(at) = fetcher.core.lock().last_response() {
+                responses.entry(fetcher.leader).and_modify(|last| *last = at.max(*last)).or_insert(at);
             }
         }
         responses
@@ -272,7 +274,7 @@ impl FetcherManager {
 
     /// Wakes the tasks, because the broker has registered.
     pub(crate) fn wake(&self) {
-        self.fetchers.lock().tasks.values().for_each(|task| task.wake());
+        self.fetchers.lock().drivers.values().for_each(|fetcher| fetcher.wake());
     }
 
     /// Ends all tasks.
@@ -280,8 +282,8 @@ impl FetcherManager {
         let mut fetchers = self.fetchers.lock();
         fetchers.stopped = true;
         fetchers.assigned.clear();
-        for (_, task) in fetchers.tasks.drain() {
-            task.stop();
+        for (_, fetcher) in fetchers.drivers.drain() {
+            fetcher.stop();
         }
     }
 }

@@ -70,9 +70,14 @@ pub(super) struct FetchedPartition {
 /// Returns the bytes of each partition with records.
 pub(super) fn sizes(response: &FetchResponse) -> Vec<(TopicPartitionId, usize)> {
     let sizes = response.responses.iter().flat_map(|topic| {
-        topic.partitions.iter().filter_map(|one| {
-            let key = TopicPartitionId { topic: TopicId(topic.topic_id), partition: one.partition_index };
-            one.records.as_ref().filter(|records| !records.is_empty()).map(|records| (key, records.len()))
+        topic.partitions.iter().filter_map(|partition| {
+            let key =
+                TopicPartitionId { topic: TopicId(topic.topic_id), partition: partition.partition_index };
+            partition
+                .records
+                .as_ref()
+                .filter(|records| !records.is_empty())
+                .map(|records| (key, records.len()))
         })
     });
     sizes.collect()
@@ -135,8 +140,10 @@ pub(super) fn offset_of(
     name: &TopicPartition,
 ) -> Option<(Offset, LeaderEpoch)> {
     let topics = response.topics.iter().filter(|topic| **topic.name == *name.topic);
-    let one = topics.flat_map(|topic| &topic.partitions).find(|one| one.partition_index == name.partition)?;
-    (one.error_code == 0 && one.offset >= 0).then_some((one.offset, one.leader_epoch))
+    let partition = topics
+        .flat_map(|topic| &topic.partitions)
+        .find(|partition| partition.partition_index == name.partition)?;
+    (partition.error_code == 0 && partition.offset >= 0).then_some((partition.offset, partition.leader_epoch))
 }
 
 /// Builds an OffsetForLeaderEpoch request, which asks the leader of `leader_epoch` where `epoch` ends.
@@ -158,6 +165,7 @@ pub(super) fn end_of_epoch(
 
 /// Parses the response to [`end_of_epoch`]. `None` after an error.
 pub(super) fn epoch_end(response: &OffsetForLeaderEpochResponse) -> Option<EpochEnd> {
-    let one = response.topics.first()?.partitions.first().filter(|one| one.error_code == 0)?;
-    Some(EpochEnd { epoch: one.leader_epoch, end_offset: one.end_offset })
+    let partition =
+        response.topics.first()?.partitions.first().filter(|partition| partition.error_code == 0)?;
+    Some(EpochEnd { epoch: partition.leader_epoch, end_offset: partition.end_offset })
 }

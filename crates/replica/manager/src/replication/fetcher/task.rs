@@ -71,7 +71,7 @@ pub(super) struct FetcherDriver {
     memory: Arc<FetcherMemory>,
     appenders: Mutex<Appenders>,
     /// The connection to the leader. `None` while the leader's address is unknown.
-    link: Mutex<Option<Arc<dyn LeaderConnection>>>,
+    connection: Mutex<Option<Arc<dyn LeaderConnection>>>,
     /// Notified after changes of the core or the connection.
     changed: Notify,
     stopped: AtomicBool,
@@ -87,8 +87,8 @@ impl FetcherDriver {
         memory: Arc<FetcherMemory>,
     ) -> Self {
         let config = registry.config();
-        let always = config.dirs.acks_all_fsync == AcksAllFsync::Always;
-        let core = FetcherCore::new(config.replica_fetch.backoff_ms.into()).with_sync(always);
+        let always_syncs = config.dirs.acks_all_fsync == AcksAllFsync::Always;
+        let core = FetcherCore::new(config.replica_fetch.backoff_ms.into()).with_sync(always_syncs);
         Self {
             leader,
             core: Mutex::new(core),
@@ -97,7 +97,7 @@ impl FetcherDriver {
             throttles,
             memory,
             appenders: Mutex::default(),
-            link: Mutex::new(None),
+            connection: Mutex::new(None),
             changed: Notify::new(),
             stopped: AtomicBool::new(false),
             disk_use: Mutex::new(Arc::new(TaskDiskUse::new())),
@@ -105,8 +105,8 @@ impl FetcherDriver {
     }
 
     /// Replaces the connection, because the leader has restarted or has another address.
-    pub(super) fn set_link(&self, link: Option<Arc<dyn LeaderConnection>>) {
-        let before = std::mem::replace(&mut *self.link.lock(), link);
+    pub(super) fn set_connection(&self, connection: Option<Arc<dyn LeaderConnection>>) {
+        let before = std::mem::replace(&mut *self.connection.lock(), connection);
         self.core.lock().reconnect();
         if let Some(before) = before {
             before.close();
@@ -121,8 +121,8 @@ impl FetcherDriver {
 
     pub(super) fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
-        if let Some(link) = self.link.lock().take() {
-            link.close();
+        if let Some(connection) = self.connection.lock().take() {
+            connection.close();
         }
         self.changed.notify_one();
     }
@@ -133,10 +133,10 @@ impl FetcherDriver {
 
     /// Spawns a new task for this fetcher.
     pub(super) fn start(self: &Arc<Self>, runtime: &Handle) {
-        let task = Arc::clone(self);
+        let fetcher = Arc::clone(self);
         let disk_use = Arc::new(TaskDiskUse::new());
         *self.disk_use.lock() = Arc::clone(&disk_use);
-        let work = async move { task.run(&disk_use).await.unwrap_or_default() };
+        let work = async move { fetcher.run(&disk_use).await.unwrap_or_default() };
         ottla_service::Task::start_on(runtime, "replica-fetcher", work).detach();
     }
 
@@ -154,9 +154,9 @@ impl FetcherDriver {
     async fn run(self: &Arc<Self>, disk_use: &TaskDiskUse) -> Result<(), Replaced> {
         while !self.is_stopped() {
             let Some(registry) = self.registry.upgrade() else { break };
-            let link = self.link.lock().clone();
+            let connection = self.connection.lock().clone();
             let broker_epoch = registry.broker_epoch();
-            let (Some(link), Some(broker_epoch)) = (link, broker_epoch) else {
+            let (Some(connection), Some(broker_epoch)) = (connection, broker_epoch) else {
                 drop(registry);
                 self.changed.notified().await;
                 continue;
@@ -169,7 +169,7 @@ impl FetcherDriver {
                 }
                 Step::ListOffsets(out_of_range) => {
                     drop(registry);
-                    self.handle_out_of_range(disk_use, &*link, &out_of_range).await?;
+                    self.handle_out_of_range(disk_use, &*connection, &out_of_range).await?;
                 }
                 Step::Sync(keys) => {
                     let replicas = keys.into_iter().filter_map(|key| registry.by_id(key));
@@ -182,7 +182,7 @@ impl FetcherDriver {
                 Step::Fetch(request) => {
                     let request = message::fetch(&registry, broker_epoch, &request);
                     drop(registry);
-                    self.fetch(disk_use, &*link, request).await?;
+                    self.fetch(disk_use, &*connection, request).await?;
                     self.start_appenders(&Handle::current());
                 }
             }
@@ -241,14 +241,14 @@ impl FetcherDriver {
     async fn fetch(
         &self,
         disk_use: &TaskDiskUse,
-        link: &dyn LeaderConnection,
+        connection: &dyn LeaderConnection,
         request: FetchRequest,
     ) -> Result<(), Replaced> {
-        let response = self.response(link, link.fetch(request)).await;
+        let response = self.await_response(connection, connection.fetch(request)).await;
         let now = self.clock.ticks();
         match response {
             None => self.core.lock().on_interrupted(now),
-            Some(Ok(response)) => self.apply(disk_use, response, now)?,
+            Some(Ok(response)) => self.apply_response(disk_use, response, now)?,
             Some(Err(error)) => {
                 tracing::debug!("Fetch from leader {}: {error}", self.leader);
                 self.core.lock().request_failed(now);
@@ -259,34 +259,41 @@ impl FetcherDriver {
 
     /// Waits for a response. Returns `None` and closes the connection if the fetcher has stopped, or if
     /// another partition must be added to the request and should not wait for the long poll to end.
-    async fn response<T>(
+    async fn await_response<T>(
         &self,
-        link: &dyn LeaderConnection,
+        connection: &dyn LeaderConnection,
         response: impl Future<Output = Result<T, LeaderRequestError>>,
     ) -> Option<Result<T, LeaderRequestError>> {
         let mut response = std::pin::pin!(response);
         loop {
             let now = self.clock.ticks();
             // Interruptions are rate-limited, so the core also says when the next one is allowed.
-            let (at, wants_interrupt) = {
+            let (interrupt_at, wants_interrupt) = {
                 let mut core = self.core.lock();
                 (core.interrupt_at(now), core.wants_interrupt())
             };
-            if self.is_stopped() || (wants_interrupt && at.is_some_and(|at| at <= now)) {
-                link.close();
+            if self.is_stopped()
+                || (wants_interrupt && interrupt_at.is_some_and(|interrupt_at| interrupt_at <= now))
+            {
+                connection.close();
                 return None;
             }
             tokio::select! {
                 biased;
                 response = &mut response => return Some(response),
-                () = self.wait(at.map(|at| at.since(now))) => {}
+                () = self.wait(interrupt_at.map(|interrupt_at| interrupt_at.since(now))) => {}
             }
         }
     }
 
     /// Applies a Fetch response. Records are appended by this task or queued for the [`appenders`], diverging
     /// logs are truncated together, and new log start offsets are synced.
-    fn apply(&self, disk_use: &TaskDiskUse, response: FetchResponse, now: Millis) -> Result<(), Replaced> {
+    fn apply_response(
+        &self,
+        disk_use: &TaskDiskUse,
+        response: FetchResponse,
+        now: Millis,
+    ) -> Result<(), Replaced> {
         let Some(registry) = self.registry.upgrade() else { return Ok(()) };
         let error = ErrorCode(response.error_code);
         // After a session error, or if the session was reset meanwhile, the partitions must be ignored.
@@ -302,7 +309,7 @@ impl FetcherDriver {
         let mut new_log_starts = Vec::new();
         let mut diverged = Vec::new();
         for fetched in message::fetched_partitions(response) {
-            let Some(append) = self.accept(&registry, fetched, &buffer, now) else { continue };
+            let Some(append) = self.accept_partition(&registry, fetched, &buffer, now) else { continue };
             if append.fetched.diverging.is_some() {
                 diverged.push(append);
                 continue;
@@ -343,7 +350,7 @@ impl FetcherDriver {
     }
 
     /// Pairs a partition of a response with its replica. `None` if the response must not be applied to it.
-    fn accept(
+    fn accept_partition(
         &self,
         registry: &ReplicaRegistry,
         fetched: FetchedPartition,
@@ -436,7 +443,7 @@ impl FetcherDriver {
             ),
         }
         let position = replica.position();
-        self.core.lock().apply_failed(&key, epoch, position, now);
+        self.core.lock().pause_without_full_progress(&key, epoch, position, now);
     }
 }
 

@@ -29,14 +29,16 @@ pub(super) fn apply(
         by_dir.entry(correction.replica.location().dir.number).or_default().push((index, correction));
     }
     let mut results = BTreeMap::new();
-    for in_dir in by_dir.into_values() {
+    for dir_corrections in by_dir.into_values() {
         // Any replica of the group can stand for the log directory that they share.
-        let first = in_dir[0].1.replica;
+        let first = dir_corrections[0].1.replica;
         let threads = first.location().dir.storage.max_threads();
         let correct = |(index, Correction { replica, leader, event })| {
             (index, replica.reconcile_with_leader(leader, event, &|| disk_use.is_replaced()))
         };
-        results.extend(disk_use.with(first, || block_in_place(|| in_parallel(in_dir, threads, correct)))?);
+        results.extend(
+            disk_use.with(first, || block_in_place(|| in_parallel(dir_corrections, threads, correct)))?,
+        );
     }
     Ok(results.into_values().collect())
 }

@@ -29,8 +29,8 @@ impl<T> LeadersWithFollowers<T> {
     /// that is added at the same time is not lost.
     pub(crate) fn retain(&self, leads: impl Fn(&T) -> bool) -> Vec<Arc<T>> {
         let mut leaders = Vec::new();
-        self.0.lock().retain(|_, held| {
-            let leader = held.upgrade().filter(|held| leads(held));
+        self.0.lock().retain(|_, replica| {
+            let leader = replica.upgrade().filter(|replica| leads(replica));
             let keep = leader.is_some();
             leaders.extend(leader);
             keep

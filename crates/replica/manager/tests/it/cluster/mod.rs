@@ -245,7 +245,7 @@ impl Cluster {
         let manager = ReplicaManager::open(options, vec![dir], self.clock.clone()).expect("opens");
         apply(&manager, &Arc::new(self.image.lock().clone()));
         manager.start_replication(ReplicationContext {
-            links: Arc::new(Links { cluster: Arc::downgrade(self), from: node }),
+            connector: Arc::new(Links { cluster: Arc::downgrade(self), from: node }),
             controller: Arc::new(Controller { cluster: Arc::downgrade(self) }),
             runtime: tokio::runtime::Handle::current(),
         });
@@ -508,7 +508,7 @@ struct Links {
 }
 
 impl LeaderConnector for Links {
-    fn link(&self, broker: NodeId, _: &str, _: u16) -> Arc<dyn LeaderConnection> {
+    fn new_connection(&self, broker: NodeId, _: &str, _: u16) -> Arc<dyn LeaderConnection> {
         if let Some(cluster) = self.cluster.upgrade() {
             cluster.links.lock().push((self.from, broker));
         }
@@ -588,7 +588,7 @@ impl Link {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 };
                 tokio::select! {
-                    _ = poll.until(deadline) => {}
+                    _ = poll.wait_until(deadline) => {}
                     () = shortened => deadline = Instant::now(),
                 }
             }

@@ -8,7 +8,7 @@ use ottla_records::{
 
 use super::*;
 
-const ROOMY: Limits = Limits { several: 1 << 20, single: 1 << 20 };
+const ROOMY: Limits = Limits { several_letters_bytes: 1 << 20, single_letter_bytes: 1 << 20 };
 const NOW: Millis = Millis(9_000);
 
 /// A dead letter as a consumer reads it.
@@ -138,8 +138,8 @@ fn stops_when_next_letter_exceeds_the_batch() {
     let log = [source(&[0, 1, 2], 2, 300)];
     let letters = [rejected(0..3)];
     let size = build(&log, &letters, true, ROOMY).bytes.len();
-    assert_eq!(build(&log, &letters, true, Limits { several: size, ..ROOMY }).end, 3);
-    let built = build(&log, &letters, true, Limits { several: size - 1, ..ROOMY });
+    assert_eq!(build(&log, &letters, true, Limits { several_letters_bytes: size, ..ROOMY }).end, 3);
+    let built = build(&log, &letters, true, Limits { several_letters_bytes: size - 1, ..ROOMY });
     assert_eq!(keys(&built), ["0:k0", "1:k1"]);
     assert_eq!(built.end, 2);
 }
@@ -148,7 +148,9 @@ fn stops_when_next_letter_exceeds_the_batch() {
 fn omits_value_then_record_when_letter_is_too_large() {
     let log = [source(&[0], 0, 300)];
     let letters = [rejected(0..1)];
-    let within = |single| build(&log, &letters, true, Limits { several: 0, single });
+    let within = |single_letter_bytes| {
+        build(&log, &letters, true, Limits { several_letters_bytes: 0, single_letter_bytes })
+    };
     let size = within(usize::MAX).bytes.len();
     assert_eq!(read(&within(size))[0].header(OMITTED), None);
 
@@ -174,7 +176,7 @@ fn shrinks_batch_until_nothing_is_left_to_omit() {
     {
         let built = build(&log, &letters, true, limits);
         attempts.push(format!("{} {}", built.letters, read(&built)[0].header(OMITTED).unwrap_or("whole")));
-        next = limits.below(&built);
+        next = limits.lowered_after(&built);
     }
     assert_eq!(attempts, ["2 whole", "1 whole", "1 value", "1 record", "1 record"]);
 }

@@ -37,7 +37,7 @@ pub(super) struct ThrottleState {
     running: usize,
     /// Time up to which transfer time has been accounted for: when a transfer last ended, or began while no
     /// other was running.
-    counted: Duration,
+    counted_until: Duration,
     /// Average duration of the syncs that no transfer has overlapped.
     usual_sync: Option<Duration>,
     last_sync: Option<Duration>,
@@ -47,7 +47,7 @@ pub(super) struct ThrottleState {
     /// Pause time that background work has incurred, and that is not scheduled yet.
     owed: Duration,
     /// Time at which the scheduled pauses end.
-    resume: Duration,
+    resume_at: Duration,
     /// Sum of all scheduled pauses.
     total: Duration,
 }
@@ -56,7 +56,7 @@ impl ThrottleState {
     /// Records the beginning of a transfer.
     pub(super) fn begin(&mut self, now: Duration) {
         if self.running == 0 {
-            self.counted = now;
+            self.counted_until = now;
         }
         self.running += 1;
     }
@@ -64,9 +64,9 @@ impl ThrottleState {
     /// Records the end of a transfer. Returns its duration, excluding any time already attributed to
     /// concurrent transfers.
     pub(super) fn end(&mut self, now: Duration) -> Duration {
-        let busy = now.saturating_sub(self.counted);
+        let busy = now.saturating_sub(self.counted_until);
         self.running -= 1;
-        self.counted = now;
+        self.counted_until = now;
         busy
     }
 
@@ -76,10 +76,10 @@ impl ThrottleState {
     pub(super) fn pause_after(&mut self, busy: Duration, now: Duration) -> Duration {
         let pause = self.owed.min(busy * PAUSE_PER_TRANSFER);
         self.owed -= pause;
-        let from = self.resume.max(now);
-        self.resume = (from + pause).min(now + MAX_PAUSE);
-        self.total += self.resume.saturating_sub(from);
-        self.resume - now
+        let from = self.resume_at.max(now);
+        self.resume_at = (from + pause).min(now + MAX_PAUSE);
+        self.total += self.resume_at.saturating_sub(from);
+        self.resume_at - now
     }
 
     /// Records a sync that a client has waited for, and that ends at `now`.
@@ -127,7 +127,7 @@ impl ThrottleState {
 
     /// True if a background transfer ran during an operation that took `took` and ends at `now`.
     fn overlaps(&self, took: Duration, now: Duration) -> bool {
-        self.running > 0 || self.counted + took > now
+        self.running > 0 || self.counted_until + took > now
     }
 
     /// Blames background work for a delay of foreground traffic, which adds to the pause that it owes.

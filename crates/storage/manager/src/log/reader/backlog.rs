@@ -71,13 +71,13 @@ impl LogReader {
     ) -> Result<Option<VerifiedRange>, StorageError> {
         let verify = |bytes| {
             self.verify_range(view, bytes)?
-                .map_err(|corruption| self.unreadable(corruption.segment, corruption.bytes.start))
+                .map_err(|corruption| self.corrupt_batch_error(corruption.segment, corruption.bytes.start))
         };
         let start = wanted.start;
         let wanted = self.whole_blocks(view, wanted, bound)?;
         let shared = &self.shared;
         let now = shared.clock.monotonic();
-        if self.recent(&view.handle, view.size, now).contains(&wanted) {
+        if self.recent_ranges(&view.handle, view.size, now).contains(&wanted) {
             return Ok(Some(VerifiedRange { view: verify(wanted)?, backlog: None }));
         }
         // While backlog reads are delaying current traffic, keep them short, because a long one would occupy

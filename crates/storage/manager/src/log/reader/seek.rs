@@ -129,7 +129,7 @@ impl LogReader {
         }
         let first = state.tail.partition_point(|batch| batch.next <= args.from);
         if let Some(batch) = state.tail.get(first) {
-            self.shared.tail.sizer.record_hit(batch.append_position);
+            self.shared.tail_cache.sizer.record_hit(batch.append_position);
         }
         let mut slice = LogSlice::default();
         let mut count = 0;
@@ -146,11 +146,11 @@ impl LogReader {
             slice.end = batch.next;
             count += 1;
         }
-        slice.parts = parts_of(state.tail.range(first..first + count));
+        slice.parts = chunks_of_cached_batches(state.tail.range(first..first + count));
         let Some(SliceChunk::Memory(last)) = slice.parts.last_mut() else { return Some(slice) };
         // Keep the buffers counted until the response is dropped, including the one into which small batches
         // were joined.
-        let accounting = &self.shared.tail.accounting;
+        let accounting = &self.shared.tail_cache.accounting;
         let joined = (count > UNJOINED_BATCHES).then(|| accounting.count(slice.bytes));
         let buffers = state.tail.range(first..first + count).flat_map(|batch| &batch.buffers);
         accounting.attach_guards(last, buffers.flatten().chain(&joined)).then_some(slice)
@@ -181,7 +181,7 @@ impl LogReader {
         let (len, end_offset) = if available <= args.max_bytes as u64 {
             (available, args.upper_bound.min(location.view.end))
         } else {
-            self.cut_to(&location, &file, args, end)?
+            self.limit_to_max_bytes(&location, &file, args, end)?
         };
         let mut slice = LogSlice::default();
         if let Some(len) = usize::try_from(len).ok().filter(|&len| len > 0) {
@@ -199,13 +199,13 @@ impl LogReader {
     fn record_cache_miss(&self, location: &BatchLocation) {
         let state = self.state.read();
         if Arc::ptr_eq(&state.active().handle, &location.view.handle) {
-            self.shared.tail.sizer.record_miss(state.active().size.saturating_sub(location.position));
+            self.shared.tail_cache.sizer.record_miss(state.active().size.saturating_sub(location.position));
         }
     }
 
     /// Returns the size of the whole batches from `location` on that fit into `max_bytes`, and the offset
     /// after them. Ends at an index entry if there is one, so that the next read begins without a search.
-    fn cut_to(
+    fn limit_to_max_bytes(
         &self,
         location: &BatchLocation,
         file: &File,
@@ -221,22 +221,22 @@ impl LogReader {
         }
         let mut window = Vec::new();
         let mut scanner = Scanner::new(file, end, HEADER_WINDOW, &mut window);
-        let mut at = location.position;
+        let mut position_in_file = location.position;
         let mut end_offset = location.offset;
-        while let Some(header) = self.header(&mut scanner, &location.view, at)? {
-            let next = at + header.size_in_bytes() as u64;
+        while let Some(header) = self.header(&mut scanner, &location.view, position_in_file)? {
+            let next = position_in_file + header.size_in_bytes() as u64;
             if next > last {
                 // The first batch alone exceeds `max_bytes`.
-                if at == location.position && args.at_least_one_batch {
-                    at = next;
+                if position_in_file == location.position && args.at_least_one_batch {
+                    position_in_file = next;
                     end_offset = header.next_offset();
                 }
                 break;
             }
-            at = next;
+            position_in_file = next;
             end_offset = header.next_offset();
         }
-        Ok((at - location.position, end_offset))
+        Ok((position_in_file - location.position, end_offset))
     }
 
     /// Returns the end position of the last batch that ends at or before `bound`. The search begins at
@@ -248,17 +248,17 @@ impl LogReader {
         from: u64,
         bound: Offset,
     ) -> Result<u64, StorageError> {
-        let start = self.start_for(view, bound)?.map_or(0, |(position, _)| position).max(from);
+        let start = self.indexed_batch_for(view, bound)?.map_or(0, |(position, _)| position).max(from);
         let mut window = Vec::new();
         let mut scanner = Scanner::new(file, view.size, HEADER_WINDOW, &mut window);
-        let mut at = start;
-        while let Some(header) = self.header(&mut scanner, view, at)? {
+        let mut position_in_file = start;
+        while let Some(header) = self.header(&mut scanner, view, position_in_file)? {
             if header.next_offset() > bound {
                 break;
             }
-            at += header.size_in_bytes() as u64;
+            position_in_file += header.size_in_bytes() as u64;
         }
-        Ok(at)
+        Ok(position_in_file)
     }
 
     /// Returns the first batch that ends after `offset`.
@@ -278,7 +278,7 @@ impl LogReader {
     fn locate_in(&self, view: &SegmentView, offset: Offset) -> Result<Option<BatchLocation>, StorageError> {
         // Without an index entry, scan from position 0. `NO_TIMESTAMP` only serves as a value that matches no
         // offset.
-        let (start, first) = self.start_for(view, offset)?.unwrap_or((0, NO_TIMESTAMP));
+        let (start, first) = self.indexed_batch_for(view, offset)?.unwrap_or((0, NO_TIMESTAMP));
         if first == offset {
             return Ok(Some(BatchLocation { view: view.clone(), position: start, offset }));
         }
@@ -289,7 +289,7 @@ impl LogReader {
     }
 
     /// Returns position and offset of the last indexed batch at or before `offset`.
-    pub(crate) fn start_for(
+    pub(crate) fn indexed_batch_for(
         &self,
         view: &SegmentView,
         offset: Offset,
@@ -303,7 +303,9 @@ impl LogReader {
 }
 
 /// Returns the bytes of cached batches. Among many batches, each run of small ones becomes one part.
-fn parts_of<'a>(batches: impl ExactSizeIterator<Item = &'a TailBatch> + Clone) -> SmallVec<[SliceChunk; 2]> {
+fn chunks_of_cached_batches<'a>(
+    batches: impl ExactSizeIterator<Item = &'a TailBatch> + Clone,
+) -> SmallVec<[SliceChunk; 2]> {
     let are_many = batches.len() > UNJOINED_BATCHES;
     let is_joined = |batch: &&TailBatch| are_many && batch.len() <= JOINED_MAX;
     let mut run = BytesMut::with_capacity(batches.clone().filter(is_joined).map(TailBatch::len).sum());

@@ -27,12 +27,12 @@ impl LogReader {
         timestamp: i64,
         reserve_memory: &mut ReserveMemory<'_>,
     ) -> Result<Option<TimestampHit>, StorageError> {
-        self.retrying(|| {
+        self.retry_if_files_change(|| {
             let log_start = self.log_start();
             for view in self.views() {
                 if view.max_timestamp >= timestamp
                     && view.end > log_start
-                    && let Some(hit) = self.search(&view, timestamp, log_start, reserve_memory)?
+                    && let Some(hit) = self.search_segment(&view, timestamp, log_start, reserve_memory)?
                 {
                     return Ok(Some(hit));
                 }
@@ -57,7 +57,7 @@ impl LogReader {
         match find(max, reserve_memory)? {
             // The record with a segment's greatest timestamp may be below the log start.
             None if max != NO_TIMESTAMP => {
-                find(self.retrying(|| self.max_after_log_start(reserve_memory))?, reserve_memory)
+                find(self.retry_if_files_change(|| self.max_after_log_start(reserve_memory))?, reserve_memory)
             }
             hit => Ok(hit),
         }
@@ -72,20 +72,20 @@ impl LogReader {
             if view.handle.base >= log_start {
                 max = max.max(view.max_timestamp);
             } else if view.max_timestamp > max {
-                max = max.max(self.max_in(view, log_start, reserve_memory)?);
+                max = max.max(self.max_timestamp_in_segment(view, log_start, reserve_memory)?);
             }
         }
         Ok(max)
     }
 
     /// Returns the greatest timestamp of a segment at or after the log start.
-    fn max_in(
+    fn max_timestamp_in_segment(
         &self,
         view: &SegmentView,
         log_start: Offset,
         reserve_memory: &mut ReserveMemory<'_>,
     ) -> Result<i64, StorageError> {
-        let start = self.start_for(view, log_start)?.map_or(0, |(position, _)| position);
+        let start = self.indexed_batch_for(view, log_start)?.map_or(0, |(position, _)| position);
         let mut max = NO_TIMESTAMP;
         self.walk(view, (start, log_start), |scanner, at, header| {
             if header.next_offset() <= log_start {
@@ -117,7 +117,7 @@ impl LogReader {
     }
 
     /// Repeats a search through files if the log was truncated meanwhile.
-    pub(crate) fn retrying<R>(
+    pub(crate) fn retry_if_files_change<R>(
         &self,
         mut walk: impl FnMut() -> Result<R, StorageError>,
     ) -> Result<R, StorageError> {
@@ -131,7 +131,7 @@ impl LogReader {
     }
 
     /// Returns a segment's first record from `log_start` on whose timestamp is at least `timestamp`.
-    fn search(
+    fn search_segment(
         &self,
         view: &SegmentView,
         timestamp: i64,

@@ -70,7 +70,7 @@ impl LogReader {
                 index.end().position,
             )
         })?;
-        let (start, last) = span.ok_or_else(|| self.unreadable(base, bytes.start))?;
+        let (start, last) = span.ok_or_else(|| self.corrupt_batch_error(base, bytes.start))?;
         self.verify_unless_recent(view, start..last.bytes.end, size)?;
         let state = self.state.read();
         let corruption = state
@@ -103,7 +103,7 @@ impl LogReader {
                     at = corruption.bytes.end;
                     continue;
                 }
-                Err(_) => return Err(self.unreadable(view.handle.base, at)),
+                Err(_) => return Err(self.corrupt_batch_error(view.handle.base, at)),
             };
             let file = self.open_segment(&view.handle)?;
             let mut scanner = Scanner::new(&file, verified_view.size, HEADER_WINDOW, &mut window);
@@ -119,7 +119,7 @@ impl LogReader {
 
     /// Returns the recently written or verified byte ranges of a segment that has `size` bytes at the time
     /// `now`.
-    pub(crate) fn recent<'a>(
+    pub(crate) fn recent_ranges<'a>(
         &self,
         handle: &'a SegmentHandle,
         size: u64,
@@ -140,7 +140,7 @@ impl LogReader {
         size: u64,
     ) -> Result<(), StorageError> {
         let handle = &view.handle;
-        if self.recent(handle, size, self.shared.clock.monotonic()).contains(&span) {
+        if self.recent_ranges(handle, size, self.shared.clock.monotonic()).contains(&span) {
             return Ok(());
         }
         let mut blocks: Vec<Block> =
@@ -212,7 +212,7 @@ impl LogReader {
         read: impl Fn(u64, &mut [u8]) -> Result<usize, StorageError> + Copy,
     ) -> Result<(), StorageError> {
         // Only corruption and a missing file are turned into zeros, and not if the log was removed.
-        let got = match read(position, out) {
+        let bytes_read = match read(position, out) {
             Err(error) if self.is_removed() || !(error.is_corruption() || error.is_not_found()) => {
                 return Err(error);
             }
@@ -228,9 +228,9 @@ impl LogReader {
                 }
                 0
             }
-            got => got.unwrap_or(0),
+            bytes_read => bytes_read.unwrap_or(0),
         };
-        out[got..].fill(0);
+        out[bytes_read..].fill(0);
         Ok(())
     }
 
@@ -266,7 +266,7 @@ impl LogReader {
         });
         let mut state = self.state.write();
         if state.file_generation != view.file_generation || self.is_removed() {
-            return Err(self.unreadable(segment, start));
+            return Err(self.corrupt_batch_error(segment, start));
         }
         let index_at =
             |at| state.corruption.partition_point(|old| (old.segment, old.bytes.start) < (segment, at));

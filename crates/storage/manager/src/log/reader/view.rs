@@ -163,14 +163,14 @@ impl LogReader {
             let is_ordered = header.base_offset >= segment.base + i64::from(index.end().relative);
             if !is_ordered || header.next_offset() > view.end || !segment.add_batch(&mut index, &header, 4096)
             {
-                return Err(self.unreadable(segment.base, segment.size));
+                return Err(self.corrupt_batch_error(segment.base, segment.size));
             }
         }
         Ok(index)
     }
 
     /// Returns the error for a read of corrupt batches.
-    pub(crate) fn unreadable(&self, base: Offset, position: u64) -> StorageError {
+    pub(crate) fn corrupt_batch_error(&self, base: Offset, position: u64) -> StorageError {
         StorageError::Segment {
             path: self.segment_path(base),
             position,

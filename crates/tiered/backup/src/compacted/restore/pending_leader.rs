@@ -25,7 +25,7 @@ use ottla_replica_manager::PendingLeader;
 use ottla_tiered_core::{
     backup::{
         chunk::{ChunkName, directory},
-        plan::is_behind,
+        plan::is_log_behind_backup,
         series::StoredChunk,
     },
     owner::History,
@@ -57,11 +57,11 @@ impl CompactedBackups for LeaderRestorer {
             let directory = directory(bucket.prefix(), pending_leader.replica.id());
             let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
             let log = block_in_place(|| pending_leader.log()).ok_or(NO_DISK)?;
-            let all = find_series(&directory, &listed);
-            let mut chunks = all.iter().flat_map(|series| &series.all);
+            let all_series = find_series(&directory, &listed);
+            let mut chunks = all_series.iter().flat_map(|series| &series.all);
             let has_more = |stored: &StoredChunk| {
                 may_have_gap(pending_leader, &log)
-                    || is_behind(&log.lineage, log.is_incomplete, &stored.chunk)
+                    || is_log_behind_backup(&log.lineage, log.is_incomplete, &stored.chunk)
             };
             Ok(last_epoch(&log) >= pending_leader.leader_epoch || chunks.any(has_more))
         })
@@ -79,7 +79,8 @@ impl CompactedBackups for LeaderRestorer {
             let backup =
                 VerifiedBackup::read(bucket, history, pending_leader.replica.id(), name.clone()).await?;
             let log = block_in_place(|| pending_leader.log()).ok_or(NO_DISK)?;
-            let last_used_epoch = last_epoch(&log).max(backup.last().map_or(-1, |last| last.last_epoch));
+            let last_used_epoch =
+                last_epoch(&log).max(backup.last_chunk().map_or(-1, |last| last.last_epoch));
             if last_used_epoch >= pending_leader.leader_epoch {
                 return Ok(RestoreOutcome::SkipEpochs(last_used_epoch));
             }
@@ -89,14 +90,14 @@ impl CompactedBackups for LeaderRestorer {
                     backup.corruption.join(", ")
                 );
             }
-            let Some(last) = backup.last() else { return Ok(RestoreOutcome::NotNeeded) };
-            if !is_behind(&log.lineage, log.is_incomplete, &last) {
+            let Some(last) = backup.last_chunk() else { return Ok(RestoreOutcome::NotNeeded) };
+            if !is_log_behind_backup(&log.lineage, log.is_incomplete, &last) {
                 if may_have_gap(pending_leader, &log) && !bucket.is_read_only() {
                     protect_series(bucket, pending_leader, &last).await?;
                 }
                 return Ok(RestoreOutcome::NotNeeded);
             }
-            write(
+            restore_chain(
                 bucket,
                 pending_leader,
                 &backup.chains[0],
@@ -144,7 +145,7 @@ fn last_epoch(log: &PendingLeaderLog) -> LeaderEpoch {
 
 /// Writes the chunks in `chain` to the pending leader's log. This replaces the whole log instead of appending
 /// to it, because its old records may have keys whose tombstones are no longer in the backup.
-async fn write(
+async fn restore_chain(
     bucket: &Bucket,
     pending_leader: &PendingLeader,
     chain: &[StoredChunk],

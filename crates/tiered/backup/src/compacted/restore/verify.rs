@@ -60,8 +60,8 @@ impl VerifiedBackup {
     ) -> Result<Self, String> {
         let directory = directory(bucket.prefix(), id);
         let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
-        let mut all = find_series(&directory, &listed);
-        all.retain(|series| history.admits(Some(series.id.generation)));
+        let mut all_series = find_series(&directory, &listed);
+        all_series.retain(|series| history.admits(Some(series.id.generation)));
         let mut backup = Self {
             name,
             chains: Vec::new(),
@@ -72,7 +72,7 @@ impl VerifiedBackup {
             corruption: Vec::new(),
             skipped_objects: Vec::new(),
         };
-        for series in all.iter().rev() {
+        for series in all_series.iter().rev() {
             if series.has_gap {
                 backup
                     .corruption
@@ -85,7 +85,7 @@ impl VerifiedBackup {
                 break;
             }
         }
-        backup.compare_with(&all);
+        backup.compare_with(&all_series);
         Ok(backup)
     }
 
@@ -117,10 +117,10 @@ impl VerifiedBackup {
 
     /// Reports the offsets that were backed up but will not be restored. Corrupt chunks only count as
     /// corruption if they cost records, and are otherwise listed as skipped objects.
-    fn compare_with(&mut self, all: &[Series]) {
+    fn compare_with(&mut self, all_series: &[Series]) {
         let end = self.range().end;
         let name = &self.name;
-        let newest = all.iter().rev().find_map(Series::written_end).unwrap_or(0);
+        let newest = all_series.iter().rev().find_map(Series::written_end).unwrap_or(0);
         if newest > end && !self.corruption.is_empty() {
             return self
                 .corruption
@@ -128,7 +128,9 @@ impl VerifiedBackup {
         }
         self.skipped_objects
             .extend(self.corruption.drain(..).map(|why| format!("a spare copy of {name}, because {why}")));
-        if let Some(later) = all.iter().filter_map(Series::written_end).max().filter(|later| *later > end) {
+        if let Some(later) =
+            all_series.iter().filter_map(Series::written_end).max().filter(|later| *later > end)
+        {
             let last = later - 1;
             self.skipped_objects
                 .push(format!("an older copy of {name} up to offset {last}, which the cluster had lost"));

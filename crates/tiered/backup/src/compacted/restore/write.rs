@@ -31,7 +31,7 @@ impl CompactedLogs {
         mut log: Log,
     ) -> Result<(), String> {
         let Some(verified) = self.partitions.get(&id) else { return Ok(()) };
-        let Some(last) = verified.last() else { return Ok(()) };
+        let Some(last) = verified.last_chunk() else { return Ok(()) };
         let offsets = last.log_start..verified.truncate_at.unwrap_or(last.end);
         let chain = verified.chain_at(offsets.end).iter().filter(|stored| stored.chunk.end > offsets.start);
         let mut chunks = stream::iter(chain).map(|stored| download(bucket, id, stored)).buffered(PARALLEL);

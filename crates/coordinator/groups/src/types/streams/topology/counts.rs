@@ -83,13 +83,13 @@ impl<'a> PartitionCounts<'a> {
     }
 
     /// Returns the count that a topic has, or will have after its creation.
-    fn actual(&self, name: &str) -> Option<i32> {
+    fn actual_count(&self, name: &str) -> Option<i32> {
         existing_count(self.image, name).or_else(|| self.derived(name))
     }
 
     /// Returns the number of tasks. `None` if the subtopology reads no topic.
     pub(super) fn tasks(&self, subtopology: &Subtopology) -> Option<i32> {
-        subtopology.input_topics().filter_map(|name| self.actual(name)).max()
+        subtopology.input_topics().filter_map(|name| self.actual_count(name)).max()
     }
 
     /// Gives each repartition topic without a count the largest known count among the inputs of the first
@@ -115,7 +115,7 @@ impl<'a> PartitionCounts<'a> {
                 continue;
             }
             let subtopology = subtopologies[index];
-            let sources = subtopology.source_topics.iter().filter_map(|name| self.actual(name));
+            let sources = subtopology.source_topics.iter().filter_map(|name| self.actual_count(name));
             let internal =
                 subtopology.repartition_source_topics.iter().filter_map(|it| self.derived(&it.name));
             let Some(count) = sources.chain(internal).max() else { continue };
@@ -154,7 +154,7 @@ impl<'a> PartitionCounts<'a> {
             names.insert(&*topic.name);
             if topic.partitions != 0 {
                 fixed.insert(&*topic.name);
-                fixed_counts.extend(self.actual(&topic.name));
+                fixed_counts.extend(self.actual_count(&topic.name));
             }
         }
         Repartitions { names, fixed, fixed_counts }
@@ -168,19 +168,19 @@ impl<'a> PartitionCounts<'a> {
     ) -> Result<(), ConfigureError> {
         let (internal, external): (ByTopic<'a>, ByTopic<'a>) = topics
             .iter()
-            .filter_map(|&name| Some((name, self.actual(name)?)))
+            .filter_map(|&name| Some((name, self.actual_count(name)?)))
             .partition(|&(name, _)| repartitions.names.contains(name));
         let Some(&largest) = external.values().max().or_else(|| internal.values().max()) else {
             return Ok(());
         };
         if external.values().any(|&count| count != largest) {
-            return Err(unequal(&external));
+            return Err(unequal_counts_error(&external));
         }
         // Here Kafka considers the fixed topics of the whole topology, including those outside the
         // copartition group.
         let wanted = match repartitions.fixed_counts.first() {
             Some(_) if external.is_empty() && repartitions.fixed_counts.len() > 1 => {
-                return Err(unequal(&internal));
+                return Err(unequal_counts_error(&internal));
             }
             Some(&fixed) if external.is_empty() => fixed,
             _ => largest,
@@ -213,16 +213,17 @@ fn in_kafka_order(topology: &Topology) -> Vec<(&Arc<str>, &Subtopology)> {
 }
 
 fn topics_of<'a>(group: &CopartitionGroup, subtopology: &'a Subtopology) -> Vec<&'a str> {
-    let at = |index: &i16| usize::try_from(*index).ok();
-    let sources = group.source_topics.iter().filter_map(|index| subtopology.source_topics.get(at(index)?));
+    let to_usize = |index: &i16| usize::try_from(*index).ok();
+    let sources =
+        group.source_topics.iter().filter_map(|index| subtopology.source_topics.get(to_usize(index)?));
     let internal = group
         .repartition_source_topics
         .iter()
-        .filter_map(|index| subtopology.repartition_source_topics.get(at(index)?));
+        .filter_map(|index| subtopology.repartition_source_topics.get(to_usize(index)?));
     sources.chain(internal.map(|it| &it.name)).map(|name| &**name).collect()
 }
 
-fn unequal(topics: &ByTopic<'_>) -> ConfigureError {
+fn unequal_counts_error(topics: &ByTopic<'_>) -> ConfigureError {
     let listed =
         topics.iter().take(MAX_LISTED_TOPICS).map(|(name, count)| format!("{}={count}", truncate_name(name)));
     let listed = listed.collect::<Vec<_>>().join(", ");

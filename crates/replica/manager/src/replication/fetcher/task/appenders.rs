@@ -89,8 +89,8 @@ impl FetcherDriver {
         );
         drop(appenders);
         for disk_use in disk_uses {
-            let driver = Arc::clone(self);
-            spawn_job_on(runtime, async move { driver.run_appender(&disk_use).await });
+            let fetcher = Arc::clone(self);
+            spawn_job_on(runtime, async move { fetcher.run_appender(&disk_use).await });
         }
     }
 

@@ -55,11 +55,11 @@ impl FetcherDriver {
     pub(super) async fn handle_out_of_range(
         &self,
         disk_use: &TaskDiskUse,
-        link: &dyn LeaderConnection,
+        connection: &dyn LeaderConnection,
         keys: &[(TopicPartitionId, LeaderEpoch)],
     ) -> Result<(), Replaced> {
         let Some((node, partitions)) = self.out_of_range_partitions(keys) else { return Ok(()) };
-        let ranges = request_ranges(link, node, &partitions).await;
+        let ranges = request_ranges(connection, node, &partitions).await;
         let Some(registry) = self.registry.upgrade() else { return Ok(()) };
         let now = self.clock.ticks();
         let ranges = match ranges {
@@ -81,11 +81,11 @@ impl FetcherDriver {
                 None => self.core.lock().pause(&replica.id(), true, now),
             }
         }
-        self.enter_ranges(disk_use, &leader_ranges, now)
+        self.move_logs_into_range(disk_use, &leader_ranges, now)
     }
 
     /// Brings the logs into their leader's ranges, and reports the results to the core.
-    fn enter_ranges(
+    fn move_logs_into_range(
         &self,
         disk_use: &TaskDiskUse,
         leader_ranges: &[(Arc<Replica>, LeaderRef, LeaderOffsets)],
@@ -143,7 +143,7 @@ impl FetcherDriver {
 /// Asks the leader for the range of each partition. A range is `None` if the leader has answered with an
 /// error.
 async fn request_ranges(
-    link: &dyn LeaderConnection,
+    connection: &dyn LeaderConnection,
     node: NodeId,
     partitions: &[OutOfRangePartition],
 ) -> Result<Vec<Option<LeaderOffsets>>, LeaderRequestError> {
@@ -151,37 +151,41 @@ async fn request_ranges(
     let list_offsets = async |timestamp: &(dyn Fn(&OutOfRangePartition) -> Option<i64> + Sync)| {
         let queries: Vec<_> = partitions
             .iter()
-            .filter_map(|one| Some((&one.name, one.leader_epoch, timestamp(one)?)))
+            .filter_map(|partition| Some((&partition.name, partition.leader_epoch, timestamp(partition)?)))
             .collect();
         match queries.is_empty() {
             true => Ok(ListOffsetsResponse::default()),
-            false => link.list_offsets(message::list_offsets(node, &queries)).await,
+            false => connection.list_offsets(message::list_offsets(node, &queries)).await,
         }
     };
     let ends = list_offsets(&|_| Some(message::LATEST)).await?;
-    let locals = list_offsets(&|one| one.may_be_remote.then_some(message::EARLIEST_LOCAL)).await?;
+    let local_starts =
+        list_offsets(&|partition| partition.may_be_remote.then_some(message::EARLIEST_LOCAL)).await?;
     // The local start was requested before the log start. In the opposite order, retention between the two
     // responses could put the local start above the log start, as if there were remote records.
     let starts = list_offsets(&|_| Some(message::EARLIEST)).await?;
     let pending_upload =
-        list_offsets(&|one| one.skips_uploaded.then_some(message::EARLIEST_PENDING_UPLOAD)).await?;
+        list_offsets(&|partition| partition.skips_uploaded.then_some(message::EARLIEST_PENDING_UPLOAD))
+            .await?;
     let mut ranges = Vec::new();
-    for one in partitions {
-        let [start, end, local, pending_upload] = [&starts, &ends, &locals, &pending_upload]
-            .map(|response| message::offset_of(response, &one.name));
+    for partition in partitions {
+        let [start, end, local, pending_upload] = [&starts, &ends, &local_starts, &pending_upload]
+            .map(|response| message::offset_of(response, &partition.name));
         let mut range =
             start.zip(end).map(|((start, _), (end, _))| LeaderOffsets { start, end, remote_end: None });
         if let Some(offsets) = &mut range
-            && one.may_be_remote
+            && partition.may_be_remote
         {
             // The follower skips the records between the leader's log start and this offset, which are in
             // remote storage. If a lookup has failed, the range is unknown.
             match local.max(pending_upload) {
                 Some((offset, _)) if offset <= offsets.start => {}
-                Some((offset, epoch)) => match epoch_before(link, node, one, offset, epoch).await? {
-                    Some(epoch) => offsets.remote_end = Some((offset, epoch)),
-                    None => range = None,
-                },
+                Some((offset, epoch)) => {
+                    match epoch_before(connection, node, partition, offset, epoch).await? {
+                        Some(epoch) => offsets.remote_end = Some((offset, epoch)),
+                        None => range = None,
+                    }
+                }
                 None => range = None,
             }
         }
@@ -193,7 +197,7 @@ async fn request_ranges(
 /// Asks the leader for the epoch of the record before `offset`, where `epoch` is the one at `offset`. That
 /// record has an earlier epoch only if the earlier epoch ends at `offset`.
 async fn epoch_before(
-    link: &dyn LeaderConnection,
+    connection: &dyn LeaderConnection,
     node: NodeId,
     partition: &OutOfRangePartition,
     offset: Offset,
@@ -203,7 +207,7 @@ async fn epoch_before(
         return Ok((epoch == 0).then_some(0));
     }
     let request = message::end_of_epoch(node, &partition.name, partition.leader_epoch, epoch - 1);
-    let previous = message::epoch_end(&link.end_of_epoch(request).await?);
+    let previous = message::epoch_end(&connection.end_of_epoch(request).await?);
     Ok(previous.map(|previous| if previous.end_offset >= offset { previous.epoch } else { epoch }))
 }
 
@@ -219,7 +223,8 @@ fn skip_remote(
     let Some((end, epoch)) = range.remote_end.filter(|(end, _)| *end > position.log_end) else {
         return Ok(Some(position));
     };
-    let Some(Poll::Ready(Ok(prefix))) = replica.remote().map(|remote| remote.head(replica, end, epoch))
+    let Some(Poll::Ready(Ok(prefix))) =
+        replica.remote().map(|remote| remote.remote_prefix(replica, end, epoch))
     else {
         return Ok(None);
     };
