@@ -94,7 +94,7 @@ impl Log {
     /// `syncing` lock.
     fn sync_truncation(&self, file: Option<&File>) -> Result<(), StorageError> {
         if let Some(file) = file {
-            let sync = || file.sync_data().map_err(StorageError::io("sync a segment of", self.reader.path()));
+            let sync = || file.sync_data().map_err(StorageError::io("sync", self.reader.path()));
             // `run_flagged_sync` flags the sync in the lock file, so that the next startup distrusts the page
             // cache if it fails.
             self.reader.shared.sync_failure.run_flagged_sync(sync)?;
