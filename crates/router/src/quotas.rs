@@ -187,8 +187,8 @@ impl MeteredClient {
         if self.is_follower.load(Ordering::Relaxed) {
             return 0;
         }
-        let excess = self.quotas.of(QuotaType::Request).map_or(0, |usage| usage.throttle_ms(now));
-        excess.min(i32::try_from(self.meter.quotas.window().sample_ms).unwrap_or(i32::MAX))
+        let throttle_ms = self.quotas.of(QuotaType::Request).map_or(0, |usage| usage.throttle_ms(now));
+        throttle_ms.min(i32::try_from(self.meter.quotas.window().sample_ms).unwrap_or(i32::MAX))
     }
 }
 
@@ -216,12 +216,12 @@ impl Charge {
         let now = self.client.now();
         let mut field = response.throttle_time_ms();
         let existing_ms = field.as_ref().map_or(0, |field| **field).max(self.owed_ms);
-        let excess = self.client.request_throttle_ms(now);
-        if excess > existing_ms {
-            self.client.throttle(QuotaType::Request, now, excess);
+        let request_quota_ms = self.client.request_throttle_ms(now);
+        if request_quota_ms > existing_ms {
+            self.client.throttle(QuotaType::Request, now, request_quota_ms);
         }
         if let Some(field) = &mut field {
-            **field = excess.max(existing_ms);
+            **field = request_quota_ms.max(existing_ms);
             self.client.pause(now, **field);
         }
     }

@@ -1,4 +1,8 @@
-//! Converts strings and bytes between requests, cores and responses.
+//! Converts strings and bytes between the types of Kafka protocol messages and those of the broker's logic.
+//!
+//! A decoded request has [`StrBytes`] and [`Bytes`] that point into its network buffer, whereas coordinators
+//! and other long-lived state need their own copies. [`shared`] and [`copy_bytes`] make those. In the other
+//! direction, [`wire`] copies a `&str` into a [`StrBytes`] for a response.
 
 use std::sync::Arc;
 
@@ -15,7 +19,8 @@ pub(crate) const MALFORMED: &str = "This most likely occurs because of a request
 pub(crate) const UNKNOWN_ACL_CODE: &str =
     "a resource type, pattern type, operation or permission type is UNKNOWN (0)";
 
-/// Copies a string of a request, so that the copy does not keep the request's frame in memory.
+/// Copies a string of a request into an `Arc<str>`, which is cheap to share and does not keep the request's
+/// frame in memory.
 pub(crate) fn shared(text: &StrBytes) -> Arc<str> {
     Arc::from(text.as_str())
 }
@@ -25,18 +30,19 @@ pub(crate) fn copy_bytes(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// Returns an optional string for a response.
+/// Copies an optional string into a nullable string field of a response.
 pub(crate) fn wire_option(text: Option<&Arc<str>>) -> Option<StrBytes> {
     text.map(|text| wire(text))
 }
 
-/// Returns an error's message for a response.
+/// Converts an error into the `error_message` field of a response: its message, truncated to fit, or `None`
+/// if it has no message.
 pub(crate) fn message(error: &ApiError) -> Option<StrBytes> {
     error.message.as_deref().map(wire_truncated)
 }
 
-/// Returns an error's message, or else Kafka's default text for its code. The share group offset APIs always
-/// send a message.
+/// Same as [`message`], but an error without a message gets Kafka's default text for its code, or else the
+/// code's name. The share group offset APIs need this, because they always send a message.
 pub(crate) fn explanation(error: &ApiError) -> Option<StrBytes> {
     let text = match error.code {
         _ if error.message.is_some() => return message(error),

@@ -41,7 +41,7 @@ impl Group {
     /// joining member sets the type of a new group, and converts a classic group without members. As in
     /// Kafka, only a new group can become a share group. `is_new` is true if the group did not exist before
     /// the heartbeat.
-    pub(crate) fn open_modern(
+    pub(crate) fn prepare_for_heartbeat(
         &mut self,
         context: &mut DecisionContext<'_, '_>,
         group_type: GroupType,

@@ -1,4 +1,6 @@
 //! Authenticates API clients, which send an `Authorization` header or a certificate with every request.
+//! This is the part of [`SiteAuthenticator`], the access check of an HTTP server (a *site*), that serves
+//! programs rather than browsers.
 //!
 //! A successful authentication is cached only per connection. A shared cache in front of the rate limiter
 //! would let an attacker confirm guessed passwords without being rate limited.
@@ -23,6 +25,7 @@ pub(crate) struct ConnectionAuthCache(Arc<Mutex<Option<CachedAuthentication>>>);
 
 struct CachedAuthentication {
     header: Option<HeaderValue>,
+    /// The identity from the client's TLS certificate, if it has sent a valid one.
     certified: Option<Principal>,
     user: Principal,
     auth: Option<Authenticated>,
@@ -34,7 +37,8 @@ impl SiteAuthenticator {
     /// returns its user. A credential that has changed or expired keeps working for at most one second.
     ///
     /// # Errors
-    /// The reason for the refusal. Without any credentials, it is [`AuthError::NoPasswords`].
+    /// The reason for the refusal. It is [`AuthError::NoPasswords`] if the client has no accepted
+    /// certificate, and either sends no `Authorization` header or may not use passwords.
     pub async fn user_of(
         self: &Arc<Self>,
         request: &Parts,
@@ -65,7 +69,8 @@ impl SiteAuthenticator {
         let (user, auth) = match header {
             Some(header) if !self.password_listeners(remote).is_empty() => {
                 let (name, password) = credentials(header).ok_or(AuthError::Wrong)?;
-                // API clients have no priority token.
+                // The empty string is the priority token, a cookie that gives a browser that has logged in
+                // before its own queue for password checks. API clients have no such cookie.
                 let auth = self.clone().authenticate(remote, "", name, password).await?;
                 (auth.user.clone(), Some(auth))
             }

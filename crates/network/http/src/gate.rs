@@ -63,7 +63,7 @@ pub enum AuthError {
     Wrong,
     /// Too many attempts with this name have failed in the last minute.
     TooMany,
-    /// The site does not accept passwords from this client.
+    /// The site does not accept passwords from this client, or an API client has sent no credentials.
     NoPasswords,
 }
 

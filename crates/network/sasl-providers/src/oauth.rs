@@ -53,7 +53,7 @@ enum CachedToken {
 impl std::fmt::Debug for CachedToken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Logs must not contain tokens.
-        f.write_str("Last")
+        f.write_str("CachedToken")
     }
 }
 

@@ -1,7 +1,8 @@
 //! Avro's schemas and payloads, for the schema registry.
 //!
 //! Apache Avro's Java library 1.12.1 sets the rules: which schemas are valid, how they are printed, and which
-//! are compatible. "Java" in this crate means that library, with its strict rule for names.
+//! are compatible. "Java" in this crate means that library, with its strict validation of names: only ASCII
+//! letters, digits and `_` are allowed, and a name must not begin with a digit.
 
 mod compare;
 mod defaults;
@@ -25,6 +26,8 @@ use crate::model::Model;
 #[derive(Debug)]
 pub struct Avro(Model);
 
+// The `&[usize]` parameters are Protobuf's message indexes, which select one of the messages in a schema. An
+// Avro schema has a single root type, so they are ignored.
 impl Schema for Avro {
     fn parse(text: &str, references: &[SchemaReference<'_>]) -> Result<Self, Invalid> {
         print::printable(parse::parse(text, references)?, text, references).map(Self)

@@ -126,6 +126,7 @@ struct Comparer<'a> {
 }
 
 impl<'a> Comparer<'a> {
+    /// Charges `steps` to the work budget of the comparison, and fails if the budget is exhausted.
     fn charge_steps(&mut self, steps: usize) -> Outcome {
         self.steps.take(steps).map_err(|_| Stop::TooMuchWork)
     }

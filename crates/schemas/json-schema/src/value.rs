@@ -12,6 +12,7 @@ pub(crate) enum Kind {
     Null,
     Boolean,
     Integer,
+    /// A number that is not an integer. Messages call it `number`.
     Fraction,
     String,
     Array,

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// Things that can be handed from bin to bin: replicas or leaderships.
 pub(super) trait Units {
     fn count(&self, bin: usize) -> usize;
-    /// True if shifts between these two bins are preferred.
+    /// True if shifts between these two bins are preferred, as for replicas that stay within their rack.
     fn is_near(&self, _from: usize, _to: usize) -> bool {
         true
     }
     /// True if a unit can go directly from one bin to the other.
     fn can_shift(&mut self, from: usize, to: usize) -> bool;
-    /// Moves a unit. Returns false if there is none.
+    /// Moves one unit from `from` to `to`. Returns false if no unit could be moved between them.
     fn shift(&mut self, from: usize, to: usize) -> bool;
 }
 

@@ -32,9 +32,11 @@ use crate::State;
 const EXPECTED_TAG: i32 = 10_000;
 /// The expected value of a deletion that removes all keys with a prefix, whatever they hold.
 const ANY: &str = "*";
-/// Prefixes of the keys that requests may write. The state of mirrors is excluded, because only the
-/// controller's own decisions may change it, and because a comparison would let a client confirm a guessed
-/// secret.
+/// Prefixes of the keys that requests may write: schema ids, and [`LOCAL`] (`ottla.state.local.`), the state
+/// that describes only the running cluster and would be wrong in a restored one.
+///
+/// The state of mirrors is excluded, because only the controller's own decisions may change it, and because a
+/// comparison would let a client confirm a guessed secret.
 const WRITABLE: [&str; 2] = [LOCAL, schema_ids::PREFIX];
 
 /// Returns the request that applies all these writes atomically. If a stored value differs from the expected
@@ -105,6 +107,7 @@ pub(crate) fn entry(
     key: &str,
     value: Option<&str>,
 ) -> Result<MetadataEntry, ApiError> {
+    // Features serialize their state as JSON, and the limit for config values applies to that text.
     if key.len().max(value.map_or(0, str::len)) > MAX_VALUE_LENGTH {
         return Err(invalid_request(format!("A value needs more than {MAX_VALUE_LENGTH} bytes as JSON.")));
     }

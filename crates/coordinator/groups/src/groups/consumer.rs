@@ -75,7 +75,7 @@ impl Group {
         if member.joins() && !is_new && !self.members.is_empty() {
             self.upgrade(context)?;
         }
-        self.open_modern(context, GroupType::Consumer, member, is_new)?;
+        self.prepare_for_heartbeat(context, GroupType::Consumer, member, is_new)?;
         let GroupMembership::Consumer(group) = &mut self.members else {
             return Err(GroupType::Consumer.mismatch(&self.id));
         };

@@ -152,7 +152,7 @@ impl Groups {
         let is_new = !self.groups.contains_key(&heartbeat.member.group_id);
         let (mut decision, result) =
             self.change_group(ctx, &heartbeat.member.group_id, |group: &mut Group, context| {
-                group.open_modern(context, GroupType::Share, &heartbeat.member, is_new)?;
+                group.prepare_for_heartbeat(context, GroupType::Share, &heartbeat.member, is_new)?;
                 match &mut group.members {
                     GroupMembership::Share(group) => group.heartbeat(context, from, heartbeat),
                     _ => Err(GroupType::Share.mismatch(&heartbeat.member.group_id)),

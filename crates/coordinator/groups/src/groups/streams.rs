@@ -11,6 +11,10 @@ use crate::{
 };
 
 impl Groups {
+    /// Handles a command for a Streams group, and returns the records to write and the responses to send.
+    ///
+    /// `ctx` supplies only time and randomness. The `context` that the closures receive wraps it, adds the
+    /// coordinator's config and timers, and collects the records and responses.
     pub(crate) fn decide_streams(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -25,7 +29,7 @@ impl Groups {
                 let id = &heartbeat.member.group_id;
                 let is_new = !self.groups.contains_key(&heartbeat.member.group_id);
                 let (mut decision, result) = self.change_group(ctx, id, |group, context| {
-                    group.open_modern(context, GroupType::Streams, &heartbeat.member, is_new)?;
+                    group.prepare_for_heartbeat(context, GroupType::Streams, &heartbeat.member, is_new)?;
                     match &mut group.members {
                         GroupMembership::Streams(group) => group.on_heartbeat(context, &heartbeat, is_new),
                         _ => Err(GroupType::Streams.mismatch(id)),
@@ -43,6 +47,7 @@ impl Groups {
                 let stored = group.and_then(|group| group.store_description(update));
                 Decision::answer(from, GroupResponse::DescriptionUpdate(stored))
             }
+            // A target assignment has been computed. This is not a client request, so it has no response.
             StreamsCommand::Assigned(assigned) => {
                 self.change_existing_group(ctx, &assigned.group_id.clone(), |group, context| {
                     if let GroupMembership::Streams(group) = &mut group.members {

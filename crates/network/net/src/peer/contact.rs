@@ -37,6 +37,7 @@ pub async fn contact(
     within: Duration,
     options: &PeerOptions,
 ) -> io::Result<LivenessConnection> {
+    // Failures of an optional connection are not reported to the operator.
     let is_optional = options.is_optional || id.is_none();
     let options = PeerOptions {
         max_response_bytes: MAX_RESPONSE_BYTES,
@@ -48,15 +49,15 @@ pub async fn contact(
         Some(_) => options.network.target(id, host, port),
         None => Target::new(None, (host.into(), port)),
     };
-    let connected = Setup::new(&target, &options, BufferPool::new(0), within).bare().await;
+    let connected = Setup::new(&target, &options, BufferPool::new(0), within).connect_only().await;
     let connection =
         connected.inspect_err(|_| target.record_failure(&options)).map_err(|error| match error {
             PeerError::Connect(error) => error,
             other => io::Error::other(other.to_string()),
         })?;
     let checks_identity = id.is_some() && options.network.cluster_id.is_some();
-    let needs_greeting = checks_identity || options.security.auth.is_some();
-    Ok(LivenessConnection { connection, target, options, needs_greeting })
+    let needs_handshake = checks_identity || options.security.auth.is_some();
+    Ok(LivenessConnection { connection, target, options, needs_handshake })
 }
 
 /// An idle connection. It lasts as long as the other node's process.
@@ -66,7 +67,7 @@ pub struct LivenessConnection {
     options: PeerOptions,
     /// True while the peer's identity must still be checked, or this node must still authenticate. The first
     /// probe then does both, because before authentication, Kafka answers only one ApiVersions request.
-    needs_greeting: bool,
+    needs_handshake: bool,
 }
 
 impl LivenessConnection {
@@ -110,12 +111,12 @@ impl LivenessConnection {
     }
 
     async fn send_probe(&mut self) -> Result<(), PeerError> {
-        if !self.needs_greeting {
+        if !self.needs_handshake {
             return self.connection.probe(&self.options.client_id).await;
         }
         self.connection.negotiate_versions(&self.target, &self.options).await?;
         self.connection.authenticate(&self.target, &self.options).await?;
-        self.needs_greeting = false;
+        self.needs_handshake = false;
         Ok(())
     }
 }

@@ -45,7 +45,7 @@ pub(super) struct Setup<'a> {
     limit: Duration,
     /// True if the connection sends nothing except the TLS handshake. Its socket also gets no TCP keepalive
     /// and no TCP user timeout.
-    is_bare: bool,
+    is_connect_only: bool,
 }
 
 impl<'a> Setup<'a> {
@@ -55,7 +55,7 @@ impl<'a> Setup<'a> {
         pool: Arc<BufferPool>,
         limit: Duration,
     ) -> Self {
-        Self { target, options, pool, limit, is_bare: false }
+        Self { target, options, pool, limit, is_connect_only: false }
     }
 
     /// Connects, checks the peer's identity, negotiates versions, and authenticates.
@@ -68,9 +68,9 @@ impl<'a> Setup<'a> {
         })
     }
 
-    /// Connects without any request.
-    pub(super) fn bare(mut self) -> BoxFuture<'a, Result<PeerConnection, PeerError>> {
-        self.is_bare = true;
+    /// Connects without sending any Kafka request, so without version negotiation or SASL authentication.
+    pub(super) fn connect_only(mut self) -> BoxFuture<'a, Result<PeerConnection, PeerError>> {
+        self.is_connect_only = true;
         Box::pin(async move { self.any_address().await })
     }
 
@@ -145,7 +145,7 @@ impl<'a> Setup<'a> {
         let stream =
             within(limit, TcpStream::connect(address)).await.ok_or_else(|| no_response_error(address))?;
         let stream = stream.map_err(PeerError::Connect)?;
-        if !self.is_bare {
+        if !self.is_connect_only {
             set_options(&stream, options).map_err(PeerError::Connect)?;
         }
         let socket = Socket::new(stream);
@@ -153,7 +153,7 @@ impl<'a> Setup<'a> {
         let stream = options.security.protect(socket, &target.address.0).await.map_err(PeerError::Connect)?;
         let mut connection =
             PeerConnection::start(target, address, stream, meter, options, self.pool.clone());
-        if !self.is_bare {
+        if !self.is_connect_only {
             connection.negotiate_versions(target, options).await?;
         }
         Ok(connection)

@@ -112,7 +112,7 @@ fn fail_writes(replica: &Replica, dir: &Dir) {
 /// remains for reads and deletions.
 pub(crate) fn follow_disk_space(components: &Components, dir: &Dir) {
     // `false`: the disk counts as full once it refuses the appends of producers.
-    let is_full = !dir.space().accepts(false);
+    let is_full = !dir.space().accepts_producer_appends();
     components.registry.each_in(dir, |replica| {
         let has_led = replica.view().is_leader || replica.is_ineligible_for(IneligibleReason::Full);
         let needed = replica.settings.load().min_insync_replicas.max(1);

@@ -382,7 +382,12 @@ impl Dirs {
         }
         // The lowest rank wins: avoid hung, then cordoned, then full directories.
         let rank = |dir: &&Arc<Dir>| {
-            (dir.hangs(), is_cordoned(config, dir.path()), !dir.space().accepts(false), counts[dir.number])
+            (
+                dir.hangs(),
+                is_cordoned(config, dir.path()),
+                !dir.space().accepts_producer_appends(),
+                counts[dir.number],
+            )
         };
         chosen
             .or_else(|| self.online().find(|dir| Some(dir.number) == preferred))

@@ -32,11 +32,14 @@ impl Default for DiskSpace {
 }
 
 impl DiskSpace {
-    /// True if the log directory accepts an append. `is_internal` is true for appends by coordinators and
-    /// followers.
-    pub(crate) fn accepts(&self, is_internal: bool) -> bool {
-        let most = if is_internal { AllowedAppends::InternalOnly } else { AllowedAppends::All };
-        self.accepts.load(Ordering::Relaxed) <= most as u8
+    /// True if the log directory accepts appends by producers, which are refused first as the disk fills.
+    pub(crate) fn accepts_producer_appends(&self) -> bool {
+        self.accepts.load(Ordering::Relaxed) == AllowedAppends::All as u8
+    }
+
+    /// True if the log directory accepts appends by coordinators and followers.
+    pub(crate) fn accepts_internal_appends(&self) -> bool {
+        self.accepts.load(Ordering::Relaxed) <= AllowedAppends::InternalOnly as u8
     }
 
     /// Returns the size of the volume and its free space at the last check, in bytes. `None` before the first

@@ -193,13 +193,13 @@ impl Retention {
     fn remove_next_files(&self) -> bool {
         let dir = &self.dir;
         let mut files = self.files.lock();
-        let is_due = |at| at <= self.registry.clock.ticks() || !dir.space().accepts(false);
+        let is_due = |at| at <= self.registry.clock.ticks() || !dir.space().accepts_producer_appends();
         let next = files.segments.first_entry().filter(|first| is_due(first.key().0));
         let Some(detached) = next.map(|first| first.remove()) else { return false };
         drop(files);
         if !dir.is_offline() {
             // Files are removed at full speed if the disk is full or the broker is shutting down.
-            let should_throttle = || dir.space().accepts(false) && !self.alarm().is_stopped();
+            let should_throttle = || dir.space().accepts_producer_appends() && !self.alarm().is_stopped();
             dir.fail_on_error(detached.remove_files(&should_throttle));
         }
         true

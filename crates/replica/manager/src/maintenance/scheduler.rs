@@ -146,7 +146,7 @@ impl DirScheduler {
     /// retention check.
     fn check_disk_space(&self) {
         // `false`: the disk counts as full once it refuses the appends of producers.
-        let was_full = !self.dir.space().accepts(false);
+        let was_full = !self.dir.space().accepts_producer_appends();
         let full = full_disk::check(&self.dir);
         if was_full {
             failover::follow_disk_space(&self.components, &self.dir);

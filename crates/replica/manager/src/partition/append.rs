@@ -270,7 +270,12 @@ impl Replica {
         // `__remote_log_metadata` count as internal, because a local segment can be deleted only after its
         // upload has been recorded there.
         let is_internal = !options.origin.is_client() || self.is_remote_log_metadata();
-        if !self.location().dir.space().accepts(is_internal) {
+        let is_accepted = if is_internal {
+            self.location().dir.space().accepts_internal_appends()
+        } else {
+            self.location().dir.space().accepts_producer_appends()
+        };
+        if !is_accepted {
             return Err(disk_full(&self.location().dir));
         }
         let now = self.clock.ticks();

@@ -25,8 +25,8 @@ impl Replica {
         self.with_guard(|state| f(state))
     }
 
-    /// Same as [`with`](Self::with). Returns `None` instead of waiting while the disk is in `disk_state` or
-    /// worse.
+    /// Same as [`with`](Self::with). Returns `None` instead of waiting for the writer lock while the disk is
+    /// in `disk_state` or worse, because the holder of the lock may be blocked on that disk.
     pub(crate) fn with_unless<T>(
         &self,
         disk_state: DiskState,
@@ -70,8 +70,8 @@ impl Replica {
         f(&blocking::lock(&self.state))
     }
 
-    /// Same as [`peek`](Self::peek). Returns `None` instead of waiting while the disk is in `disk_state` or
-    /// worse.
+    /// Same as [`peek`](Self::peek). Returns `None` instead of waiting for the writer lock while the disk is
+    /// in `disk_state` or worse, because the holder of the lock may be blocked on that disk.
     pub(crate) fn peek_unless<T>(
         &self,
         disk_state: DiskState,

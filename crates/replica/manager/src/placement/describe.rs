@@ -49,9 +49,10 @@ pub struct DirStatus {
     pub space: Option<(u64, u64)>,
     /// True if producers are refused because the disk is full.
     pub is_full: bool,
-    /// True if the disk does not respond.
+    /// True if the disk is [`DiskState::Hung`] or still [`DiskState::Recovering`] from a hang. A disk that is
+    /// only [`DiskState::Stalled`] does not count.
     pub hangs: bool,
-    /// Number and total duration of the slow calls of each kind.
+    /// Number and total duration of the slow disk operations of each kind (read, write, sync, create).
     pub slow_calls: [(DiskCall, (u64, Duration)); DiskCall::ALL.len()],
     /// Progress of the current scrub pass, from 0 to 1. It stays at 1 until the next pass begins.
     pub scrub_progress: f64,
@@ -76,8 +77,7 @@ impl DirStatus {
         Self {
             path: dir.path().to_path_buf(),
             space: dir.space().measured(),
-            // `false` asks about appends by producers, rather than by coordinators and followers.
-            is_full: !dir.space().accepts(false),
+            is_full: !dir.space().accepts_producer_appends(),
             hangs: dir.hangs(),
             slow_calls: DiskCall::ALL.map(|call| (call, dir.activity.slow.totals(call))),
             scrub_progress: f64::from_bits(counts.progress.load(Ordering::Relaxed)),
@@ -127,6 +127,7 @@ pub(crate) fn describe(
             }
         };
         add(location.dir.number, location.reader.size(), view.high_watermark - view.log_end, false);
+        // If the disk is stalled, the future log is omitted rather than waiting for the replica's lock.
         if let Some(future) = replica.with_unless(DiskState::Stalled, |state| state.future.clone()).flatten()
         {
             add(future.dir.number, future.reader.size(), view.log_end - future.reader.log_end(), true);

@@ -7,6 +7,10 @@
 //!
 //! Together, the cases cover all of the writer's data and possibly more, because `not` and `if` are not used
 //! to narrow them. This can make the check report a false incompatibility, but not miss a real one.
+//!
+//! The number of cases can grow exponentially, so the work is charged to a budget with `charge_steps`, which
+//! fails once the budget is exhausted. A *step* is roughly one visit to a subschema or value, or the copying
+//! of [`BYTES_PER_STEP`] bytes of text.
 
 use std::{collections::HashSet, rc::Rc};
 
@@ -43,7 +47,8 @@ impl Constant {
 }
 
 impl<'a> Case<'a> {
-    /// Returns the type's name as the writer's schema has it, where the integers may be part of `number`.
+    /// Returns the type's name as the writer's schema has it. The JSON Schema type `number` is split into
+    /// [`Kind::Integer`] and [`Kind::Fraction`], so integers are called `number` if fractions are allowed.
     pub(super) fn type_name(&self) -> &'static str {
         let has_fractions =
             self.value.is_none() && self.subschemas.iter().all(|p| p.rules.kinds.has(Kind::Fraction));

@@ -93,6 +93,7 @@ impl Options<'_> {
             }
         }
         // `encode` also returns `None` when the step budget is exhausted, which must be reported as an error.
+        // Charging zero steps costs nothing, and fails in exactly that case.
         self.linker.names.charge_steps(0)?;
         Ok(out)
     }

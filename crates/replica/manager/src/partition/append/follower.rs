@@ -323,7 +323,7 @@ impl Replica {
             }
         }
         // `true`: followers may still append when the disk is too full for producers.
-        if !self.location().dir.space().accepts(true) {
+        if !self.location().dir.space().accepts_internal_appends() {
             return Err(FollowError::DiskFull);
         }
         let stamped: SmallVec<[StampedBatch; 4]> =

@@ -83,7 +83,7 @@ impl Replica {
         frame: &FrameRef,
     ) -> Result<(), MirrorWriteError> {
         // `false`: a mirror has the same disk space limit as producers.
-        if !self.location().dir.space().accepts(false) {
+        if !self.location().dir.space().accepts_producer_appends() {
             return Err(MirrorWriteError::Disk);
         }
         self.change_mirrored_log(&mut |state, effects| {

@@ -44,7 +44,7 @@ impl PendingLeader {
     pub fn append_restored(&self, batches: &[StampedBatch]) -> Option<()> {
         let replica = &*self.replica;
         // `true`: like replication, a restore may still append when the disk is too full for producers.
-        if !replica.location().dir.space().accepts(true) {
+        if !replica.location().dir.space().accepts_internal_appends() {
             return None;
         }
         let wall = replica.clock.wall();

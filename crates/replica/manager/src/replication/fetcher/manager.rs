@@ -208,8 +208,7 @@ impl FetcherManager {
         let now = self.registry.clock.ticks();
         let fetchers = self.fetchers.lock();
         if let Some(fetcher) = fetchers.assigned.get(&replica.id()).and_then(|id| fetchers.drivers.get(id)) {
-            // Nothing has failed here, but the same call fits: it sets the new position, and fetches from
-            // there after a backoff.
+            // This sets the new position, and fetches from there after a backoff.
             fetcher.core.lock().pause_without_full_progress(&replica.id(), epoch, position, now);
             fetcher.wake();
         }
