@@ -332,7 +332,7 @@ impl BrokerConfig {
     ///
     /// # Errors
     /// Every violated validation rule. The types and ranges of individual values are not checked here,
-    /// because [`crate::load`] has already done that.
+    /// because [`crate::load()`] has already done that.
     pub fn resolve(layers: &Layers) -> Result<Self, Vec<RuleViolation>> {
         let mut from = ConfigReader { layers, violations: Vec::new() };
         let config = Self::read(&mut from);

@@ -1,8 +1,8 @@
 //! Defines all of Kafka's configuration keys, and parses and validates their values.
 //!
 //! * [`table`] has one row per key, with type, default, valid values and meaning.
-//! * [`load`] reads `server.properties`, `KAFKA_*` variables and `--override` arguments. The results are the
-//!   [`Settings`], which know where each value was set, and the typed [`BrokerConfig`].
+//! * [`load()`] reads `server.properties`, `KAFKA_*` variables and `--override` arguments. The results are
+//!   the [`Settings`], which know where each value was set, and the typed [`BrokerConfig`].
 //! * [`BrokerConfig::reconfigure`] applies dynamic broker configs, and [`BrokerConfig::topic`] applies the
 //!   overrides of a topic.
 //! * [`describe_topic`] and the other `describe_*` functions build DescribeConfigs responses.

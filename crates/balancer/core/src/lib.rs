@@ -1,6 +1,6 @@
 //! The balancer's decision logic, without I/O, clock or random numbers (ADR 0033).
 //!
-//! A driver repeatedly takes a snapshot of the [`Cluster`]. [`plan`] computes the moves, and a [`Mover`]
+//! A driver repeatedly takes a snapshot of the [`Cluster`]. [`plan()`] computes the moves, and a [`Mover`]
 //! compares them with each snapshot and returns the [`Actions`] to send. [`ContinuousBalancer`] does both
 //! automatically, without an operator's command.
 

@@ -8,7 +8,7 @@
 //!   *missing* when the connection is lost, until it responds again or the controller fences it. If the
 //!   connection was closed in an orderly way (FIN) and the port then refuses new ones, the process has
 //!   provably *ended*.
-//! - On a controller, [`idle_connections`] keeps a connection on which nothing is sent. It cannot use the
+//! - On a controller, `idle_connections` keeps a connection on which nothing is sent. It cannot use the
 //!   probed connection, because killing a process that has an unread probe resets the connection, and a reset
 //!   proves nothing, since a firewall can cause it too.
 //!

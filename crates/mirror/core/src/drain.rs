@@ -8,7 +8,7 @@
 //! The command polls this cluster's brokers in *rounds* ([`DrainRound`]). In each round, the brokers copy the
 //! source's topics, then copy its committed offsets, and then compare their logs with its end offsets.
 //! [`Drain::evaluate`] allows the cutover once a round finds nothing missing, and the end offsets and
-//! committed offsets are the same as in an earlier round that ended at least [`QUIET_MS`] before this one
+//! committed offsets are the same as in an earlier round that ended at least `QUIET_MS` before this one
 //! began.
 
 use std::collections::BTreeSet;

@@ -85,7 +85,7 @@ pub(crate) fn write(out: &mut Vec<u8>, value: i64) {
     out.push(raw as u8);
 }
 
-/// Returns the number of bytes that [`write`] appends.
+/// Returns the number of bytes that [`write()`] appends.
 pub(crate) fn size(value: i64) -> usize {
     let raw = ((value << 1) ^ (value >> 63)) as u64;
     (70 - (raw | 1).leading_zeros() as usize) / 7

@@ -182,7 +182,7 @@ impl LogDir {
     }
 
     /// Returns the number of threads that a job over many logs may use for blocking disk I/O. See
-    /// [`in_parallel`](crate::in_parallel).
+    /// [`in_parallel`].
     #[must_use]
     pub fn max_threads(&self) -> usize {
         self.shared.files.max_threads()

@@ -278,7 +278,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Like [`Self::count`], but only for the leader counts.
+    /// Like [`Self::count_slot`], but only for the leader counts.
     fn count_leader(&mut self, slot: usize, sign: isize) {
         let node = self.slots[slot].node;
         let topic = self.partition_of(slot).topic;

@@ -1,5 +1,5 @@
-//! Log recovery at startup. The real [`judge`] decides where the log ends, and whether it must stay closed
-//! because its files contradict its checkpoint.
+//! Log recovery at startup. The real `plan_recovery` decides where the log ends, and whether it must stay
+//! closed because its files contradict its checkpoint.
 //!
 //! Simulates `recovery/load.rs` and `recovery/rebuild.rs` of `ottla-storage`.
 

@@ -5,7 +5,7 @@
 //!    equal, it is returned.
 //! 2. Otherwise, `add` checks compatibility and chooses the version number and the id. In IMPORT mode,
 //!    `import` takes the client's id instead, and checks that no other schema has or had it.
-//! 3. `store` builds the records. For a new id it adds a [reservation](crate::reservation), an entry in the
+//! 3. `store` builds the records. For a new id it adds a [reservation], an entry in the
 //!    cluster metadata that is written first, so that a loss of the record can be detected.
 //!
 //! An id that is reserved but missing from the topic may be known to a client, so it must not go to another

@@ -5,7 +5,7 @@
 //!
 //! - Its [id marker](super::maintenance) is a dummy schema in the topic that retires all unused ids up to its
 //!   own. Ids are skipped by appending a marker above them.
-//! - Its [reservation](crate::reservation) is stored in the cluster metadata before each new id is written to
+//! - Its [reservation] is stored in the cluster metadata before each new id is written to
 //!   the topic. It describes the topic as it will be after that write: the marker's id (`mark`), the number
 //!   of ids above the marker (`count`), the `highest` id, and the new id with a hash of its schema (`last`).
 //!

@@ -1,4 +1,4 @@
-//! A compact map from producer id to producer state, stored as sorted blocks of [packed](super::packed)
+//! A compact map from producer id to producer state, stored as sorted blocks of [packed]
 //! entries.
 //!
 //! A hash map of unpacked states would need ten times as much memory, and would have to copy all of it when
