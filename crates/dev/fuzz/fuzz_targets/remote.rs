@@ -36,7 +36,7 @@ fn record(value: &[u8]) -> Result<(), FormatError> {
     let Some(record) = SegmentRecord::decode(value)? else { return Ok(()) };
     assert_eq!(SegmentRecord::decode(&record.encode()), Ok(Some(record.clone())));
     if let SegmentRecord::Added(segment) = record {
-        assert!(!ObjectNames::of("prefix/", &segment)?.log.contains("/../"));
+        assert!(!ObjectNames::for_segment("prefix/", &segment)?.log.contains("/../"));
     }
     Ok(())
 }

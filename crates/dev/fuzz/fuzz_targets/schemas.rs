@@ -114,7 +114,7 @@ fn produce(registry: &Registry, header: &[u8], value: &[u8]) {
             validation.record(record.as_ref());
             validation.record(record.as_ref());
             assert_eq!(validation.end(), Ok(()), "a topic that only counts refuses a batch");
-            let findings = validation.findings().expect("the pass has ended");
+            let findings = validation.results().expect("the pass has ended");
             assert!(findings.unchecked > 0 || findings.valid == 2 || findings.invalid.contains(&2));
         }
     }
