@@ -89,7 +89,7 @@ async function search(found) {
     byId("more").hidden = false;
     if (!page) break;
     found += addRows(page, "append");
-    byId("faults").append(...[...byId("faults", page).children].filter((it) => !byId("faults").innerHTML.includes(it.outerHTML)));
+    byId("warnings").append(...[...byId("warnings", page).children].filter((it) => !byId("warnings").innerHTML.includes(it.outerHTML)));
     renew("progress", page);
   }
   stop.remove();
@@ -110,7 +110,7 @@ function offerTail(button) {
         skipped += Number(byId("tail", page).dataset.skipped);
         byId("skipped").textContent = skipped ? `Left out ${skipped.toLocaleString("en")} offsets, to keep up.` : "";
         addRows(page, "prepend");
-        renew("faults", page);
+        renew("warnings", page);
         [...document.querySelector("#results tbody").rows].slice(TAIL_ROWS).forEach((row) => row.remove());
       }
       await sleep(FAST);

@@ -306,7 +306,7 @@ pub(crate) async fn tail(request: &Request) -> Result<Reply> {
     let mut readers = readers(&partitions, new_offsets.collect(), true);
     let found_rows = records::browse(request, &mut readers, &RecordFilter::of(request)?).await;
     Ok(Reply::Fragment(html! {
-        div #faults { (read_warnings(&partitions, &readers, decoder.as_ref())?) }
+        div #warnings { (read_warnings(&partitions, &readers, decoder.as_ref())?) }
         div #tail data-url=(tail_url(request, &partitions)) data-skipped=(offsets_left(&readers)) {}
         (html::table("Records", &COLUMNS, &rows(request, &found_rows)))
     }))
