@@ -291,7 +291,7 @@ def test_moves_leaders_when_the_only_dir_hangs(new_watched, is_active, disk, tim
         scene.topics.add("new")
         # Another voter keeps its session, because its heartbeats go to a controller that works.
         if is_active:
-            machines.until("the broker to step aside", lambda: SELF_FENCED in scene.victim.log)
+            machines.until("the broker to fence itself", lambda: SELF_FENCED in scene.victim.log)
     scene.assert_recovered()
     assert f"Log dir {scene.disk.place}{ANSWERS}" in scene.victim.log
 

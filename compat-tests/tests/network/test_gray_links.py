@@ -73,7 +73,7 @@ def test_fences_itself_when_it_misses_its_own_hand_over(new_cluster):
     until("another leader", lambda: any(writes.accepts(cluster.nodes[other], "t", 0) for other in (3, 4)))
     until("a refusal", lambda: not writes.accepts(victim, "t", 0, acks=1))
     assert "has fenced itself" not in victim.log, "it has acknowledged records for a whole session timeout"
-    until("the broker to step aside", lambda: "the new metadata does not arrive" in victim.log)
+    until("the broker to fence itself", lambda: "the new metadata does not arrive" in victim.log)
     cluster.network.heal()
     until("its return", lambda: "serves clients again" in victim.log)
 

@@ -50,7 +50,7 @@ def gauge(node: Node, name: str) -> float | None:
 
 
 def until_self_fenced(*nodes: Node) -> None:
-    until("the brokers to step aside", lambda: all(node.page("/health/ready")[0] == 503 for node in nodes))
+    until("the brokers to fence itself", lambda: all(node.page("/health/ready")[0] == 503 for node in nodes))
 
 
 def outlast_session() -> None:
@@ -203,7 +203,7 @@ def test_fences_itself_when_it_wakes_beside_its_successor(new_cluster):
     new.start()
     view.until_whole(cluster, "t", 3)
     old.resume()
-    until("the old process to step aside", lambda: "has fenced itself" in old.log)
+    until("the old process to fence itself", lambda: "has fenced itself" in old.log)
     assert is_ready(new)
 
 

@@ -114,6 +114,6 @@ def test_shows_the_view_of_a_broker_when_it_is_isolated(new_cluster):
     cluster = new_cluster("1+3", hosts="ipv4").start()
     writes.create(cluster, "t", [[4, 2, 3], [2, 3, 4]])
     cluster.network.isolate(4)
-    until("the broker steps aside", lambda: cluster.nodes[4].page("/health/ready")[0] == 503)
+    until("the broker to fence itself", lambda: cluster.nodes[4].page("/health/ready")[0] == 503)
     for asked in (cluster.nodes[2], cluster.nodes[4]):
         until("its view", lambda asked=asked: {(4, "controller", 1), (4, "broker", 2)} <= unreachable(asked))

@@ -202,7 +202,7 @@ def test_clients_recover_when_their_broker_is_isolated(new_cluster):
     with Applications(cluster.bootstrap, TOPIC) as applications:
         applications.until_working()
         cluster.network.isolate(node.number)
-        until("the broker to step aside", lambda: "has fenced itself" in node.log)
+        until("the broker to fence itself", lambda: "has fenced itself" in node.log)
         applications.until_working()
         cluster.network.heal()
         # The next leader lacks the records that the old one has acknowledged alone.
