@@ -113,7 +113,7 @@ impl ReplicaManager {
                 .first()
                 .map(|dir| dir.path().to_path_buf())
                 .unwrap_or_default();
-            StorageError::Io { op: "start the threads for", path, source }
+            StorageError::Io { op: "start the threads for".into(), path, source }
         })?;
         Ok(Arc::new(manager))
     }

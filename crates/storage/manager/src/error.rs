@@ -1,7 +1,7 @@
 //! Errors of log directories, logs and reads.
 
 use std::{
-    io,
+    fmt, io,
     path::{Path, PathBuf},
 };
 
@@ -11,6 +11,37 @@ use ottla_types::Offset;
 const OTHER_VERSION: &str = "start the version that last used the directory, or see docs/formats.md. \
                              The directory was not changed";
 
+/// The file operation that has failed. Those that callers treat differently have their own variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// Opening an existing file.
+    Open,
+    /// Reading a file.
+    Read,
+    /// Syncing a file or a directory. After a failure, earlier writes may be lost.
+    Sync,
+    /// Any other operation, as a verb for the error message.
+    Other(&'static str),
+}
+
+impl From<&'static str> for Operation {
+    fn from(verb: &'static str) -> Self {
+        debug_assert!(!matches!(verb, "open" | "read" | "sync"), "{verb} has a variant of its own");
+        Self::Other(verb)
+    }
+}
+
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Open => "open",
+            Self::Read => "read",
+            Self::Sync => "sync",
+            Self::Other(verb) => verb,
+        })
+    }
+}
+
 /// A storage error in a log directory or a log. The message names the path and the remedy. The owner of the
 /// log must handle it, usually by taking the log directory offline.
 #[derive(Debug, thiserror::Error)]
@@ -18,8 +49,8 @@ pub enum StorageError {
     /// A system call failed.
     #[error("cannot {op} {}: {source}", path.display())]
     Io {
-        /// The attempted operation, as a verb.
-        op: &'static str,
+        /// The attempted operation.
+        op: Operation,
         /// The file or directory.
         path: PathBuf,
         /// The operating system's error.
@@ -151,7 +182,11 @@ impl StorageError {
     pub fn unreadable_segment(&self) -> Option<Offset> {
         let path = match self {
             Self::Segment { path, .. } => path,
-            Self::Io { op: "open" | "read", path, .. } if self.is_corruption() || self.is_not_found() => path,
+            Self::Io { op: Operation::Open | Operation::Read, path, .. }
+                if self.is_corruption() || self.is_not_found() =>
+            {
+                path
+            }
             _ => return None,
         };
         crate::names::parse_segment(path.file_name()?.to_str()?).map(|(base, _)| base)
@@ -177,7 +212,7 @@ impl StorageError {
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         const FULL: [io::ErrorKind; 2] = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
-        matches!(self, Self::Io { op, source, .. } if *op != "sync" && FULL.contains(&source.kind()))
+        matches!(self, Self::Io { op, source, .. } if *op != Operation::Sync && FULL.contains(&source.kind()))
     }
 
     /// True if the operation may succeed later, without a repair of the disk.
@@ -188,19 +223,22 @@ impl StorageError {
 
     /// Returns `Ok` for a transient error (a full disk, or no file descriptors), and any other error
     /// unchanged. Steps that are optional or will be retried use it as
-    /// `.or_else(StorageError::unless_temporary)`.
+    /// `.or_else(StorageError::ignore_if_temporary)`.
     pub(crate) fn ignore_if_temporary(self) -> Result<(), Self> {
         if self.is_temporary() { Ok(()) } else { Err(self) }
     }
 
-    /// Wraps an error of the operating system: `.map_err(StorageError::io("open", &path))`.
-    pub(crate) fn io(op: &'static str, path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> Self {
-        move |source| Self::Io { op, path: path.as_ref().to_path_buf(), source }
+    /// Wraps an error of the operating system: `.map_err(StorageError::io("rename", &path))`.
+    pub(crate) fn io(op: impl Into<Operation>, path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Io { op: op.into(), path: path.as_ref().to_path_buf(), source }
     }
 
     /// Same as [`StorageError::io`], for error numbers.
-    pub(crate) fn os(op: &'static str, path: impl AsRef<Path>) -> impl FnOnce(rustix::io::Errno) -> Self {
-        move |errno| Self::Io { op, path: path.as_ref().to_path_buf(), source: errno.into() }
+    pub(crate) fn os(
+        op: impl Into<Operation>,
+        path: impl AsRef<Path>,
+    ) -> impl FnOnce(rustix::io::Errno) -> Self {
+        move |errno| Self::Io { op: op.into(), path: path.as_ref().to_path_buf(), source: errno.into() }
     }
 }
 

@@ -47,7 +47,7 @@ pub use disk::background::{BackgroundThrottle, Transfer};
 pub use disk::meta_properties::MetaProperties;
 pub use disk::parallel::{MAX_DISK_THREADS, in_parallel};
 pub use disk::space::check_free_space;
-pub use error::{ReadError, StorageError};
+pub use error::{Operation, ReadError, StorageError};
 pub use integrity::repair::RepairSource;
 pub use integrity::salvage::{ConfirmSalvage, SalvagePlan};
 pub use integrity::scrub::{ScrubPosition, ScrubStep};

@@ -545,7 +545,7 @@ mod tests {
         // A device cannot be synced.
         let broken = dir.path().join("999999.log");
         std::os::unix::fs::symlink("/dev/null", &broken).expect("links");
-        assert!(matches!(store.sync(), Err(StorageError::Io { op: "sync", .. })));
+        assert!(matches!(store.sync(), Err(StorageError::Io { op: crate::Operation::Sync, .. })));
         std::fs::remove_file(broken).expect("removes");
         assert!(matches!(store.sync(), Err(StorageError::EarlierWriteFailed { .. })));
     }

@@ -25,7 +25,7 @@ use ottla_replica_core::{
     Event,
     repair::{Repair, ReplicaStatus, Step},
 };
-use ottla_storage::{CorruptRange, Log, StorageError};
+use ottla_storage::{CorruptRange, Log, Operation, StorageError};
 use ottla_storage_core::RepairResult;
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
@@ -215,7 +215,7 @@ impl Repairs {
             })
         };
         copy_all().unwrap_or_else(|error| {
-            if error.is_corruption() && !matches!(error, StorageError::Io { op: "sync", .. }) {
+            if error.is_corruption() && !matches!(error, StorageError::Io { op: Operation::Sync, .. }) {
                 // A bad sector may refuse writes too, so resync, which puts the log into other sectors.
                 return RepairResult::ContentDiffers;
             }

@@ -121,7 +121,11 @@ impl Dir {
         let slow = Arc::clone(&activity.slow);
         let syncer =
             Syncer::start(&format!("log-sync-{number}"), &storage, slow, move |error| shared.fail(error))
-                .map_err(|source| StorageError::Io { op: "start the sync thread for", path, source })?;
+                .map_err(|source| StorageError::Io {
+                    op: "start the sync thread for".into(),
+                    path,
+                    source,
+                })?;
         Ok(Self {
             number,
             storage,

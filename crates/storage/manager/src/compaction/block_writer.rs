@@ -18,7 +18,10 @@ use rustix::{
 };
 
 use crate::{
-    compaction::transfers::IoThrottle, error::StorageError, log::reader::SharedDir, segment::write::PAGE,
+    compaction::transfers::IoThrottle,
+    error::{Operation, StorageError},
+    log::reader::SharedDir,
+    segment::write::PAGE,
 };
 
 /// Maximum number of bytes per write. Cloud disks count up to this size as one operation.
@@ -145,7 +148,7 @@ impl BlockWriter {
         #[cfg(test)]
         crate::disk::power_failures::before_sync(&self.file, false);
         // Sync each step, because one large sync at the end would delay the syncs of Produce requests.
-        self.file.sync_data().map_err(StorageError::io("sync", &self.path))?;
+        self.file.sync_data().map_err(StorageError::io(Operation::Sync, &self.path))?;
         self.advance(bytes);
         Ok(())
     }

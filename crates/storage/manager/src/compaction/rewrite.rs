@@ -27,7 +27,7 @@ use crate::{
         transfers::IoThrottle,
     },
     disk::gradual_delete::mark_deleted_if_exists,
-    error::StorageError,
+    error::{Operation, StorageError},
     log::{checkpoint, old_segment::OldSegment, reader::LogReader, state::Segment},
     segment::{
         file_cache::{SealedIndex, SegmentHandle},
@@ -172,7 +172,7 @@ impl SegmentRewrite {
         let dir = reader.path();
         let dir = shared
             .files
-            .with_descriptor_retry(|| File::open(&dir).map_err(StorageError::io("open", &dir)))?;
+            .with_descriptor_retry(|| File::open(&dir).map_err(StorageError::io(Operation::Open, &dir)))?;
         // From here on, the checkpoint describes neither the old segments nor the new one.
         checkpoint::write_before_replacement(&reader, &self.range())?;
         let swap = path.with_extension("swap");
@@ -260,7 +260,7 @@ impl Drop for SegmentRewrite {
 fn sync_all(file: &File, path: &Path) -> Result<(), StorageError> {
     #[cfg(test)]
     crate::disk::power_failures::before_sync(file, true);
-    file.sync_all().map_err(StorageError::io("sync", path))
+    file.sync_all().map_err(StorageError::io(Operation::Sync, path))
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::{
     compaction::transfers::IoThrottle,
-    error::StorageError,
+    error::{Operation, StorageError},
     log::{
         reader::LogReader,
         state::{LogState, Segment},
@@ -223,7 +223,7 @@ impl SealedSegment {
         }
         let out = &mut buffer[filled..filled + wanted];
         let bytes_read = read_uncached(file, out, position, &self.reader.shared.use_dontcache)
-            .map_err(|e| StorageError::io("read", self.reader.segment_path(self.handle.base))(e))?;
+            .map_err(|e| StorageError::io(Operation::Read, self.reader.segment_path(self.handle.base))(e))?;
         if bytes_read < wanted {
             return Err(self.corruption(position, "the file is shorter than before"));
         }
@@ -245,7 +245,7 @@ impl SealedSegment {
         let mut window = Vec::new();
         let followed = Scanner::new(file, self.size, BatchHeader::LEN, &mut window)
             .is_followed(position, header)
-            .map_err(|e| StorageError::io("read", self.reader.segment_path(self.handle.base))(e))?;
+            .map_err(|e| StorageError::io(Operation::Read, self.reader.segment_path(self.handle.base))(e))?;
         if followed { Ok(()) } else { Err(self.corruption(position, NOT_FOLLOWED)) }
     }
 

@@ -14,7 +14,7 @@ use fiemap::{Fiemap, FiemapExtentFlags};
 use parking_lot::Mutex;
 use rustix::fs::{Advice, fadvise};
 
-use crate::error::StorageError;
+use crate::error::{Operation, StorageError};
 
 const SUSPECT: &[u8] = b"1";
 const NO_FAILURE: &[u8] = b"0";
@@ -99,7 +99,7 @@ impl SyncFailureFlag {
 pub(crate) fn drop_cache(file: &File, path: &Path) -> Result<Option<u64>, StorageError> {
     // The first sync may report a failure from the previous run, so try twice. Verification detects the
     // effects of that failure.
-    file.sync_data().or_else(|_| file.sync_data()).map_err(StorageError::io("sync", path))?;
+    file.sync_data().or_else(|_| file.sync_data()).map_err(StorageError::io(Operation::Sync, path))?;
     fadvise(file, 0, None, Advice::DontNeed).map_err(StorageError::os("drop the cached pages of", path))?;
     let extents = Fiemap::new(file).map_while(Result::ok);
     let without_blocks = extents.filter(|extent| extent.fe_flags.contains(FiemapExtentFlags::DELALLOC));

@@ -4,7 +4,7 @@ use std::{fmt::Write as _, fs, io, path::Path};
 
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
-use crate::error::StorageError;
+use crate::error::{Operation, StorageError};
 
 /// Reads a file as text, or returns `None` if it does not exist. Invalid UTF-8 is replaced, so that it is the
 /// parser that reports the corruption.
@@ -12,7 +12,7 @@ pub(crate) fn read_optional(path: &Path) -> Result<Option<String>, StorageError>
     match fs::read(path) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(StorageError::io("read", path)(e)),
+        Err(e) => Err(StorageError::io(Operation::Read, path)(e)),
     }
 }
 
@@ -35,13 +35,13 @@ pub(crate) fn replace(path: &Path, bytes: &[u8], sync: bool) -> Result<(), Stora
 
 /// Syncs a file or a directory.
 pub(crate) fn sync_path(path: &Path) -> Result<(), StorageError> {
-    fs::File::open(path).and_then(|file| file.sync_all()).map_err(StorageError::io("sync", path))
+    fs::File::open(path).and_then(|file| file.sync_all()).map_err(StorageError::io(Operation::Sync, path))
 }
 
 /// Syncs the data of a file if it exists.
 pub(crate) fn sync_data_if_there(path: &Path) -> Result<(), StorageError> {
     match fs::File::open(path).and_then(|file| file.sync_data()) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StorageError::io("sync", path)(e)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StorageError::io(Operation::Sync, path)(e)),
         _ => Ok(()),
     }
 }

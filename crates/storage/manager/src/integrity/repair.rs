@@ -22,7 +22,7 @@ use ottla_storage_core::RepairResult;
 use ottla_types::Offset;
 
 use crate::{
-    error::StorageError,
+    error::{Operation, StorageError},
     log::{
         Log,
         reader::{LogReader, view::SegmentView},
@@ -105,7 +105,7 @@ impl LogReader {
         let synced = self
             .shared
             .sync_failure
-            .run_flagged_sync(|| file.sync_data().map_err(StorageError::io("sync", &path)));
+            .run_flagged_sync(|| file.sync_data().map_err(StorageError::io(Operation::Sync, &path)));
         // After a failed sync, unsynced appends to this file may be lost.
         synced.inspect_err(|_| self.state.write().write_failed = true)?;
         self.record_corruption(view, block, bytes)

@@ -14,7 +14,7 @@ use ottla_types::{Millis, Offset, TopicPartition};
 use rustix::{fs::OFlags, io::Errno};
 
 use crate::{
-    error::StorageError,
+    error::{Operation, StorageError},
     log::reader::LogReader,
     log_dir::LogDir,
     names,
@@ -80,7 +80,7 @@ impl LogReader {
             let out = aligned(buffer, len);
             let path = self.segment_path(base);
             self.read_or_zeros(start - skipped as u64, out, |at, out| {
-                read_past_cache(&path, at, out).map_err(StorageError::io("read", &path))
+                read_past_cache(&path, at, out).map_err(StorageError::io(Operation::Read, &path))
             })?;
             self.verify_blocks(&view, &run, &out[skipped..len])?;
             let next = if last.bytes.end < view.size { last.offsets.end } else { view.end };

@@ -22,7 +22,7 @@ use ottla_types::{LeaderEpoch, METADATA_TOPIC, Millis, Offset, TopicId, TopicPar
 
 use crate::{
     disk::text,
-    error::StorageError,
+    error::{Operation, StorageError},
     log::{epochs, reader::LogReader, state::LogState},
     names,
     store::{
@@ -204,7 +204,7 @@ pub(crate) fn read_kafka_snapshot(dir: &Path, offset: Offset) -> Result<Bytes, S
             );
             Ok(Bytes::new())
         }
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StorageError::io("read", &path)(e)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StorageError::io(Operation::Read, &path)(e)),
         _ => Ok(Bytes::new()),
     }
 }

@@ -6,7 +6,11 @@ use ottla_types::Offset;
 use smallvec::SmallVec;
 
 use crate::{
-    disk::text, error::StorageError, log::reader::LogReader, names, segment::file_cache::SegmentHandle,
+    disk::text,
+    error::{Operation, StorageError},
+    log::reader::LogReader,
+    names,
+    segment::file_cache::SegmentHandle,
 };
 
 impl LogReader {
@@ -100,7 +104,7 @@ impl LogReader {
         self.shared.sync_failure.run_flagged_sync(|| {
             handles.iter().zip(files).try_for_each(|(handle, file)| {
                 rustix::fs::fdatasync(&**file)
-                    .map_err(|e| StorageError::os("sync", self.segment_path(handle.base))(e))
+                    .map_err(|e| StorageError::os(Operation::Sync, self.segment_path(handle.base))(e))
             })
         })?;
         if sync_dir_entries { self.sync_metadata_and_dirs() } else { Ok(()) }

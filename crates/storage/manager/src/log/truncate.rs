@@ -15,7 +15,7 @@ use parking_lot::MutexGuard;
 
 use crate::{
     disk::gradual_delete::remove_if_there,
-    error::StorageError,
+    error::{Operation, StorageError},
     log::{
         Log, checkpoint, epochs,
         log_start::LogStart,
@@ -94,7 +94,7 @@ impl Log {
     /// `syncing` lock.
     fn sync_truncation(&self, file: Option<&File>) -> Result<(), StorageError> {
         if let Some(file) = file {
-            let sync = || file.sync_data().map_err(StorageError::io("sync", self.reader.path()));
+            let sync = || file.sync_data().map_err(StorageError::io(Operation::Sync, self.reader.path()));
             // `run_flagged_sync` flags the sync in the lock file, so that the next startup distrusts the page
             // cache if it fails.
             self.reader.shared.sync_failure.run_flagged_sync(sync)?;

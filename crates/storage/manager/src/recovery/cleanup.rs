@@ -6,7 +6,7 @@ use ottla_types::Offset;
 
 use crate::{
     disk::{gradual_delete::remove_if_there, text},
-    error::StorageError,
+    error::{Operation, StorageError},
     log::Log,
     names,
 };
@@ -59,8 +59,10 @@ impl Cleanup {
             let path = reader.segment_path(*base);
             let bytes = torn.end - torn.start;
             tracing::warn!(path = %path.display(), position = torn.start, bytes, "truncated a corrupt tail");
-            let file =
-                fs::File::options().write(true).open(&path).map_err(StorageError::io("open", &path))?;
+            let file = fs::File::options()
+                .write(true)
+                .open(&path)
+                .map_err(StorageError::io(Operation::Open, &path))?;
             file.set_len(torn.start).map_err(StorageError::io("truncate", &path))?;
         }
         if self.needs_empty_segment {

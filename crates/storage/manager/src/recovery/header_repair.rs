@@ -11,7 +11,7 @@ use ottla_records::{Batch, BatchHeader, Codec};
 use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{
-    error::StorageError,
+    error::{Operation, StorageError},
     segment::scan::{ScanResult, Scanner},
 };
 
@@ -41,9 +41,9 @@ impl PrecedingBatch {
 /// Writes a restored header to its segment.
 pub(crate) fn write(path: &Path, position: u64, header: &BatchHeader) -> Result<(), StorageError> {
     tracing::warn!(path = %path.display(), position, "repaired a corrupt batch header: check the disk");
-    let file = File::options().write(true).open(path).map_err(StorageError::io("open", path))?;
+    let file = File::options().write(true).open(path).map_err(StorageError::io(Operation::Open, path))?;
     file.write_all_at(&header.to_bytes(), position).map_err(StorageError::io("repair", path))?;
-    file.sync_data().map_err(StorageError::io("sync", path))
+    file.sync_data().map_err(StorageError::io(Operation::Sync, path))
 }
 
 /// Returns the correct header of the batch at `position`, if it differs from the stored one.

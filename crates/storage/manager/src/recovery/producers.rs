@@ -19,7 +19,7 @@ use ottla_records::{Batch, BatchHeader};
 use ottla_types::Offset;
 
 use crate::{
-    error::StorageError,
+    error::{Operation, StorageError},
     log::{
         Log,
         checkpoint::{self, Checkpoint},
@@ -179,7 +179,7 @@ fn replay(reader: &LogReader, offsets: Range<Offset>, visit: &mut Visit<'_>) -> 
         while let Some(header) = reader.header(&mut scanner, &view, at)?
             && header.base_offset < offsets.end
         {
-            let read = |e| StorageError::io("read", reader.segment_path(view.handle.base))(e);
+            let read = |e| StorageError::io(Operation::Read, reader.segment_path(view.handle.base))(e);
             if header.is_control() && !scanner.is_checksum_valid(at, &header).map_err(read)? {
                 return Ok(replay_verified(reader, header.base_offset.max(from)..offsets.end, visit)?
                     || has_producer_batch);

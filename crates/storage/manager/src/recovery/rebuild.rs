@@ -32,7 +32,7 @@ use rustix::fs::{Advice, fadvise};
 use crate::{
     config::LogConfig,
     disk::sync_failure,
-    error::StorageError,
+    error::{Operation, StorageError},
     log::{
         checkpoint::{Checkpoint, SegmentRecord, UNVERIFIED},
         epochs,
@@ -413,7 +413,7 @@ impl<'a> Rebuild<'a> {
                 Some(RecentRanges::new(self.shared.clock.monotonic(), segment.size));
         }
         let path = self.path(segment.base);
-        let file = fs::File::open(&path).map_err(StorageError::io("open", &path))?;
+        let file = fs::File::open(&path).map_err(StorageError::io(Operation::Open, &path))?;
         // After a failed sync, the page cache can hold bytes that never reached the disk, so it is dropped
         // before the verification. That is always done for the metadata log, because this log can be opened
         // after `LogDir::load` has cleared the flag for failed syncs, and its unverified part is small.
@@ -430,7 +430,7 @@ impl<'a> Rebuild<'a> {
             if verify_checksums { CHECKSUM_WINDOW } else { HEADER_WINDOW },
             &mut window,
         );
-        let read_error = |e| StorageError::io("read", &path)(e);
+        let read_error = |e| StorageError::io(Operation::Read, &path)(e);
         // A header's offset is repaired from the end of the preceding batch, which is only reliable within a
         // segment, or if the segment begins exactly where the previous one ends. The metadata log is left to
         // Raft to repair.

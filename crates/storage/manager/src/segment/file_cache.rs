@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use rustix::fs::OFlags;
 
 use crate::{
-    error::StorageError,
+    error::{Operation, StorageError},
     segment::{index::Index, recently_verified::RecentRanges},
 };
 
@@ -110,7 +110,7 @@ impl FileCache {
                 return Ok(Arc::clone(file));
             }
             let path = path();
-            let op = if create { "create" } else { "open" };
+            let op = if create { "create".into() } else { Operation::Open };
             let file =
                 self.with_descriptor_retry(|| open(&path, create).map_err(StorageError::io(op, &path)))?;
             let file = Arc::new(file);
@@ -236,7 +236,7 @@ mod tests {
             }
         }
         let mut calls = 0;
-        let full = || Err::<(), _>(StorageError::os("open", "here")(rustix::io::Errno::MFILE));
+        let full = || Err::<(), _>(StorageError::os(Operation::Open, "here")(rustix::io::Errno::MFILE));
         let once = files.with_descriptor_retry(|| {
             calls += 1;
             if calls == 1 { full() } else { Ok(()) }

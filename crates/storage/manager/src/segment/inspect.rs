@@ -13,7 +13,7 @@ use ottla_types::{Offset, TopicPartition};
 
 pub use crate::disk::text::parse_partition_metadata;
 use crate::{
-    error::StorageError,
+    error::{Operation, StorageError},
     names,
     segment::scan::{self, ScanResult, Scanner},
 };
@@ -54,7 +54,9 @@ pub fn list_segments(log: &Path) -> Result<Vec<SegmentFile>, StorageError> {
         let name = entry.file_name();
         let Some((base, "log")) = name.to_str().and_then(names::parse_segment) else { continue };
         let path = entry.path();
-        if let Some(file) = unless_gone(fs::metadata(&path)).map_err(StorageError::io("read", &path))? {
+        if let Some(file) =
+            unless_gone(fs::metadata(&path)).map_err(StorageError::io(Operation::Read, &path))?
+        {
             segments.push(SegmentFile { path, base, size: file.len() });
         }
     }
@@ -103,7 +105,7 @@ impl SegmentFile {
                 }
             }
         };
-        walk().map_err(StorageError::io("read", &self.path))
+        walk().map_err(StorageError::io(Operation::Read, &self.path))
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
 use ottla_types::Offset;
 
 use crate::{
-    error::StorageError,
+    error::{Operation, StorageError},
     names,
     segment::scan::{HEADER_WINDOW, ScanResult, Scanner},
 };
@@ -103,13 +103,13 @@ fn swap(dir: &Path, base: Offset, complete: bool, listing: &mut Listing) -> Resu
 
 /// Returns the offset after the last batch of a file, and the file's size.
 fn end_of(path: &Path) -> Result<(Offset, u64), StorageError> {
-    let file = fs::File::open(path).map_err(StorageError::io("open", path))?;
+    let file = fs::File::open(path).map_err(StorageError::io(Operation::Open, path))?;
     let size = file.metadata().map_err(StorageError::io("read the size of", path))?.len();
     let mut window = Vec::new();
     let mut scanner = Scanner::new(&file, size, HEADER_WINDOW, &mut window);
     let mut at = 0;
     let mut end = 0;
-    while let ScanResult::Batch(header) = scanner.at(at).map_err(StorageError::io("read", path))? {
+    while let ScanResult::Batch(header) = scanner.at(at).map_err(StorageError::io(Operation::Read, path))? {
         end = header.next_offset();
         at += header.size_in_bytes() as u64;
     }

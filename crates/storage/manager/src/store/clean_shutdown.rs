@@ -19,7 +19,7 @@ use rustix::{
 
 use crate::{
     disk::text,
-    error::StorageError,
+    error::{Operation, StorageError},
     names,
     store::{Family, Store, codec::Reader},
 };
@@ -80,7 +80,7 @@ pub(crate) fn lock(dir: &Path) -> Result<File, StorageError> {
         .read(true)
         .write(true)
         .open(&path)
-        .map_err(StorageError::io("open", &path))?;
+        .map_err(StorageError::io(Operation::Open, &path))?;
     let locked = flock(&file, FlockOperation::NonBlockingLockExclusive)
         .and_then(|()| fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive));
     match locked {

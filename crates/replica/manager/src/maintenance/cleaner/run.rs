@@ -196,7 +196,7 @@ impl CleanerRun<'_> {
             "a record decompresses to more than {limit} bytes. Give the node more memory (ottla.memory.bytes)"
         );
         let source = io::Error::new(io::ErrorKind::OutOfMemory, cause);
-        StorageError::Io { op: "compact", path: self.replica.name.to_string().into(), source }
+        StorageError::Io { op: "compact".into(), path: self.replica.name.to_string().into(), source }
     }
 
     /// First pass: records the last offset of each key in the dirty segments.

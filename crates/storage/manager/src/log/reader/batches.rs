@@ -6,7 +6,7 @@ use ottla_records::Batch;
 use ottla_types::Offset;
 
 use crate::{
-    error::ReadError,
+    error::{Operation, ReadError, StorageError},
     log::reader::{LogReader, slice::SliceChunk},
     segment::scan,
 };
@@ -45,7 +45,7 @@ impl Batches {
                 SliceChunk::Memory(memory) => bytes.extend_from_slice(memory),
                 SliceChunk::File { file, offset, len } => {
                     let range = scan::read_range(file, *offset, *len)
-                        .map_err(crate::error::StorageError::io("read", self.reader.path()))?;
+                        .map_err(StorageError::io(Operation::Read, self.reader.path()))?;
                     bytes.extend_from_slice(&range);
                 }
             }

@@ -8,7 +8,7 @@ use ottla_types::Offset;
 use smallvec::SmallVec;
 
 use crate::{
-    BacklogRead, LogReader, StorageError,
+    BacklogRead, LogReader, Operation, StorageError,
     segment::scan::{HEADER_WINDOW, ScanResult, Scanner, read_range},
 };
 
@@ -82,7 +82,7 @@ impl LogReader {
         let mut at = bytes.start;
         let mut scanner = Scanner::new(file, bytes.end, HEADER_WINDOW, &mut window);
         while let ScanResult::Batch(header) =
-            scanner.at(at).map_err(|e| StorageError::io("read", self.path())(e))?
+            scanner.at(at).map_err(|e| StorageError::io(Operation::Read, self.path())(e))?
         {
             at += header.size_in_bytes() as u64;
             headers.push(header);
@@ -95,6 +95,6 @@ impl LogReader {
     /// # Errors
     /// [`StorageError`] if the disk fails.
     pub fn bytes(&self, file: &File, offset: u64, len: usize) -> Result<Bytes, StorageError> {
-        read_range(file, offset, len).map_err(|e| StorageError::io("read", self.path())(e))
+        read_range(file, offset, len).map_err(|e| StorageError::io(Operation::Read, self.path())(e))
     }
 }

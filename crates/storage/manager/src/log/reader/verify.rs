@@ -13,7 +13,7 @@ use ottla_types::Offset;
 use parking_lot::{MappedMutexGuard, MutexGuard};
 
 use crate::{
-    error::StorageError,
+    error::{Operation, StorageError},
     log::{
         reader::{LogReader, view::SegmentView},
         state::CorruptRange,
@@ -200,7 +200,7 @@ impl LogReader {
         self.read_or_zeros(position, out, |at, out| {
             let file = self.open_segment(&view.handle)?;
             read_full(&file, out, at)
-                .map_err(|e| StorageError::io("read", self.segment_path(view.handle.base))(e))
+                .map_err(|e| StorageError::io(Operation::Read, self.segment_path(view.handle.base))(e))
         })
     }
 

@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use smallvec::SmallVec;
 
 use crate::{
-    error::StorageError,
+    error::{Operation, StorageError},
     log::{
         reader::LogReader,
         state::{LogState, Segment},
@@ -63,7 +63,7 @@ impl LogReader {
     ) -> Result<Option<BatchHeader>, StorageError> {
         let path = || self.segment_path(view.handle.base);
         let corruption = |what| Err(StorageError::Segment { path: path(), position: at, what });
-        match scanner.at(at).map_err(|e| StorageError::io("read", path())(e))? {
+        match scanner.at(at).map_err(|e| StorageError::io(Operation::Read, path())(e))? {
             ScanResult::Batch(header) => Ok(Some(header)),
             ScanResult::End => Ok(None),
             ScanResult::Torn(what) => corruption(what),
@@ -84,10 +84,13 @@ impl LogReader {
     ) -> Result<Batch, StorageError> {
         let path = || self.segment_path(view.handle.base);
         let is_large = header.size_in_bytes() > CHECKSUM_WINDOW;
-        if is_large && !scanner.is_followed(at, &header).map_err(|e| StorageError::io("read", path())(e))? {
+        if is_large
+            && !scanner.is_followed(at, &header).map_err(|e| StorageError::io(Operation::Read, path())(e))?
+        {
             return Err(StorageError::Segment { path: path(), position: at, what: NOT_FOLLOWED });
         }
-        let bytes = scanner.read_batch(at, &header).map_err(|e| StorageError::io("read", path())(e))?;
+        let bytes =
+            scanner.read_batch(at, &header).map_err(|e| StorageError::io(Operation::Read, path())(e))?;
         Ok(Batch { header, bytes })
     }
 
@@ -96,7 +99,11 @@ impl LogReader {
         let path = || self.segment_path(handle.base);
         let file = self.shared.files.get(handle, false, path)?;
         // If the log was removed, the file may belong to a new log with the same name.
-        if self.is_removed() { Err(StorageError::os("open", path())(Errno::NOENT)) } else { Ok(file) }
+        if self.is_removed() {
+            Err(StorageError::os(Operation::Open, path())(Errno::NOENT))
+        } else {
+            Ok(file)
+        }
     }
 
     /// Queries the index of a segment, wherever it is stored.
