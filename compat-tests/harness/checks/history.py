@@ -9,7 +9,7 @@ and the segments in the bucket. `anomalies` reports everything that breaks the g
 * duplicated: one record has two offsets
 * reordered: a producer's records in a partition are not in the order in which it sent them
 * diverging: two replicas have different bytes at one offset, or different lengths
-* damaged: a batch has a wrong checksum, or its offsets are out of order
+* corrupt: a batch has a wrong checksum, or its offsets are out of order
 * unread, skipped, phantom: a reader did not reach the end, missed a record, or got a record that is not in the log
 * hidden, aborted: a consumer skips a record of a committed transaction, or gets one of an aborted transaction
 * offset: a coordinator returns another offset than the one that it acknowledged last
@@ -246,10 +246,10 @@ def _corruption(partition: int, where: str, batches: list[Stored]):
     after = None
     for batch in batches:
         if not batch.valid:
-            yield Anomaly("damaged", partition, f"{where}: the checksum of the batch at {batch.base} fails")
+            yield Anomaly("corrupt", partition, f"{where}: the checksum of the batch at {batch.base} fails")
         if batch.last < batch.base or (after is not None and batch.base != after):
             yield Anomaly(
-                "damaged",
+                "corrupt",
                 partition,
                 f"{where}: a batch of offsets {batch.base} to {batch.last} where {after} should follow",
             )
@@ -341,7 +341,7 @@ def _archive(history: History, partition: Partition, batches: set[Stored]):
     first: dict[int, str] = {}
     for batch in sorted(batches, key=lambda batch: batch.base):
         if not batch.valid:
-            yield Anomaly("damaged", partition, f"the bucket: the checksum of the batch at {batch.base} fails")
+            yield Anomaly("corrupt", partition, f"the bucket: the checksum of the batch at {batch.base} fails")
         elif first.setdefault(batch.base, batch.digest) != batch.digest:
             yield Anomaly("replaced", partition, f"the bucket has had two different batches at {batch.base}")
         elif batch.base >= history.released.get(partition, 0) and served.get(batch.base) != batch.digest:

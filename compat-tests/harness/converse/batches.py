@@ -99,7 +99,7 @@ def describe(data: bytes) -> list:
                 "ProducerEpoch": epoch,
                 "Sequence": sequence,
                 "Count": count,
-                "Sound": checksum == crc32c.crc32c(data[at + _COVERED : end]),
+                "Valid": checksum == crc32c.crc32c(data[at + _COVERED : end]),
                 "Records": records if len(records) <= 200 else f"{len(records)} bytes, {crc32c.crc32c(records):x}",
             }
         )

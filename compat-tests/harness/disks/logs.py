@@ -155,6 +155,6 @@ def _empty(directory: Path) -> None:
 
 #: Ways in which a stopped voter loses its Raft log entries and its vote. Each gets the log dir.
 VOTER_CORRUPTIONS = {
-    "damaged store": lambda data: _halve(data / "__cluster_metadata-2147483647" / "CURRENT"),
+    "corrupt store": lambda data: _halve(data / "__cluster_metadata-2147483647" / "CURRENT"),
     "wiped disk": _empty,
 }

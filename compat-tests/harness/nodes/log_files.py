@@ -65,7 +65,7 @@ def write(directory: Path) -> None:
             timestamp=1_700_000_000_000 + number,
         )
         log += struct.pack(">q", 2 * number) + batch[8:]
-    for name, wrong in [("sound", 0), ("wrong", 5)]:
+    for name, wrong in [("valid", 0), ("wrong", 5)]:
         offsets, times = indexes(log, wrong)
         put(f"{name}/{base}.log", log)
         put(f"{name}/{base}.index", offsets)
@@ -82,7 +82,7 @@ def write(directory: Path) -> None:
     put(f"flipped/{base}.log", bytes(flipped))
     put(f"zeros/{base}.log", log + bytes(100))
     put(f"{base}.snapshot", producers((7, 1, 5, 9, 2, 1_700_000_000_000, 3, 8), (8, 0, -1, -1, 0, -1, -1, -1)))
-    put(f"damaged/{base}.snapshot", producers((7, 1, 5, 9, 2, 1_700_000_000_000, 3, -1), corrupted=True))
+    put(f"corrupt/{base}.snapshot", producers((7, 1, 5, 9, 2, 1_700_000_000_000, 3, -1), corrupted=True))
     put(f"{base}.txnindex", struct.pack(">hqqqq", 0, 7, 1, 5, 6) + struct.pack(">hqqqq", 0, 8, 2, 9, 10))
     put("unknown", b"")
     put("other.txt", b"")

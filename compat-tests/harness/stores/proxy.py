@@ -32,7 +32,7 @@ class Fault(enum.Enum):
     #: The connection is closed in the middle of the response's body.
     CUT = enum.auto()
     #: A bit in the last byte of the response's body is inverted.
-    DAMAGE = enum.auto()
+    CORRUPT = enum.auto()
 
 
 @dataclass(frozen=True)
@@ -77,7 +77,7 @@ class Proxy(ThreadingHTTPServer):
         self._link = threading.Lock()
         self._link_free_at = 0.0
         #: Chooses the requests in whose body a bit is inverted.
-        self.damages_upload: Callable[[Request], bool] = lambda _: False
+        self.corrupts_upload: Callable[[Request], bool] = lambda _: False
         #: The headers that the store does not get, in lower case. The signature must not cover them.
         self.dropped_headers: set[str] = set()
         #: The number of accepted connections.
@@ -152,7 +152,7 @@ class _Handler(BaseHTTPRequestHandler):
             return self._respond(503, [], _SLOW_DOWN, fault)
         if fault is Fault.HANG:
             trouble.ended.wait()
-        if body and proxy.damages_upload(request):
+        if body and proxy.corrupts_upload(request):
             body = body[:-1] + bytes([body[-1] ^ 1])
         passed = {key: value for key, value in self.headers.items() if key.lower() not in proxy.dropped_headers}
         response = exchange(proxy.store_port, self.command, self.path, passed, body)
@@ -171,7 +171,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.end_headers()
         if fault is Fault.CUT:
             body, self.close_connection = body[: len(body) // 2], True
-        if fault is Fault.DAMAGE and body:
+        if fault is Fault.CORRUPT and body:
             body = body[:-1] + bytes([body[-1] ^ 1])
         if self.command != "HEAD":
             self.wfile.write(body)

@@ -25,7 +25,7 @@ import org.apache.avro.io.EncoderFactory;
 
 /**
  * `AvroPayloads`: writes and reads random payloads with Apache Avro. The standard input is a JSON array of `[writer, reader]`,
- * which are the texts of schemas. The output has an array of payloads for each pair. Each payload has `hex` and `isDamaged`,
+ * which are the texts of schemas. The output has an array of payloads for each pair. Each payload has `hex` and `isCorrupt`,
  * and `error` if the reader fails on it. Otherwise `isExact` tells whether its value is written as the same bytes again.
  */
 public final class AvroPayloads {
@@ -66,8 +66,8 @@ public final class AvroPayloads {
         byte[] plain = write(writer, value, false);
         byte[] blocked = write(writer, value, true);
         for (byte[] payload : List.of(plain, blocked)) {
-            judge(writer, reader, payload, payloads.addObject().put("isDamaged", false));
-            judge(writer, reader, damaged(payload), payloads.addObject().put("isDamaged", true));
+            judge(writer, reader, payload, payloads.addObject().put("isCorrupt", false));
+            judge(writer, reader, corrupted(payload), payloads.addObject().put("isCorrupt", true));
         }
     }
 
@@ -109,7 +109,7 @@ public final class AvroPayloads {
     }
 
     /** Returns a copy with one byte changed, removed from the end, or added to the end. */
-    private byte[] damaged(byte[] payload) {
+    private byte[] corrupted(byte[] payload) {
         byte[] copy = Arrays.copyOf(payload, Math.max(1, payload.length + List.of(-1, 0, 0, 0, 1).get(random.nextInt(5))));
         if (copy.length == payload.length)
             copy[random.nextInt(copy.length)] ^= (byte) (1 << random.nextInt(8));

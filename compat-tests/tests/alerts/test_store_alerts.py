@@ -72,14 +72,14 @@ def test_fires_when_the_backup_is_corrupt(tiered, bucket, prefix, watch):
     def corrupt() -> None:
         for name in bucket.names(f"{prefix}/ottla-backup/"):
             if "/metadata." in name:
-                bucket.put(name, b"damaged")
+                bucket.put(name, b"corrupt")
 
     prometheus.until_firing("BackupObjectsCorrupt", meanwhile=corrupt)
     prometheus.until_silent("BackupObjectsCorrupt")
 
 
 def test_fires_when_an_object_is_corrupt(tiered, bucket, prefix, watch):
-    prometheus, topic = watch(tiered), tiering.offloaded(tiered, "damaged")
+    prometheus, topic = watch(tiered), tiering.offloaded(tiered, "corrupt")
     prometheus.until_silent("RemoteObjectsCorrupt")
     bucket.put(min(name for name in bucket.names(f"{prefix}/{topic}-") if name.endswith(".rsm-manifest")), b"{")
     prometheus.until_firing("RemoteObjectsCorrupt", meanwhile=lambda: tiering.fetch(tiered, topic, 0))

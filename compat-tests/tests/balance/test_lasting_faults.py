@@ -33,7 +33,7 @@ def until_whole(cluster, factor: int) -> None:
 
 def kill(cluster, number: int) -> None:
     cluster.nodes[number].kill()
-    until("smaller in-sync sets", lambda: all(number not in p.isr for p in partitions(cluster)))
+    until("smaller ISRs", lambda: all(number not in p.isr for p in partitions(cluster)))
 
 
 @pytest.fixture

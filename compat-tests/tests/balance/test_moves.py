@@ -151,7 +151,7 @@ def test_only_drain_moves_replicas_when_broker_is_dead(new_cluster):
     others = {1, 2, 3} - {dead.number}
     hit = {f"{TOPIC}-{index}" for (_, index), brokers in balance.places(cluster).items() if dead.number in brokers}
     dead.kill()
-    until("smaller in-sync sets", lambda: all(dead.number not in p.isr for p in balance.layout(cluster).values()))
+    until("smaller ISRs", lambda: all(dead.number not in p.isr for p in balance.layout(cluster).values()))
 
     status = run(cluster, "status", "--json")
     assert (status.status, status.json["healthy"]) == (3, False) and status.json["problems"]

@@ -89,7 +89,7 @@ def test_makes_replicas_again_when_broker_stays_dead(cluster):
     configure(cluster, enable="true")
     before = balance.places(cluster)
     cluster.nodes[4].kill()
-    until("smaller in-sync sets", lambda: all(4 not in p.isr for p in balance.layout(cluster).values()))
+    until("smaller ISRs", lambda: all(4 not in p.isr for p in balance.layout(cluster).values()))
     balance.stays_still(cluster)
     assert balance.places(cluster) == before, "the default timeout has not passed"
     configure(cluster, broker_timeout_ms="2000")

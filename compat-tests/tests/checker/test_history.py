@@ -192,13 +192,13 @@ def test_finds_replicas_with_different_batches_of_equal_records():
 def test_finds_a_wrong_checksum():
     history = valid()
     history.replicas[1][1][0] = batch(0, (2, 0), (2, 1), valid=False)
-    assert ("damaged", 1) in kinds(history)
+    assert ("corrupt", 1) in kinds(history)
 
 
 def test_finds_offsets_out_of_order():
     history = valid()
     on_all_nodes(history, 1, [*history.replicas[1][1], batch(7, (1, 1))])
-    assert kinds(history) == {("damaged", 1)}
+    assert kinds(history) == {("corrupt", 1)}
 
 
 def test_finds_a_reader_that_goes_back():

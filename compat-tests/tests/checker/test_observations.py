@@ -96,7 +96,7 @@ def test_finds_anomaly_when_the_bucket_has_other_batches():
     assert kinds(archive(first, second, released={PLACE: 1}), ALL[1:], start=1) == []
     assert kinds(archive(first), [ALL[0]._replace(key=b"other")]) == ["lost"]
     assert "replaced" in kinds(archive(first, replace(first, digest="other")), ALL)
-    assert kinds(archive(replace(first, valid=False)), ALL) == ["damaged"]
+    assert kinds(archive(replace(first, valid=False)), ALL) == ["corrupt"]
 
 
 def test_judges_librdkafkas_history_when_it_is_included():

@@ -47,10 +47,10 @@ def test_shows_the_disk_when_it_is_corrupt_or_gone(new_tab, tmp_path):
         numbers.client.ask(node, *requests.produce(8, "other", build_batch([b"x"])))
         tab.until_shown(f"{second} of broker 1: failed")
         until_findings(node, ("critical", "failed", str(second)), ("warning", "corrupt", str(node.data)))
-        tab.inspect("damaged-overview")
+        tab.inspect("corrupt-overview")
         tab.open("/brokers")
         assert [(row[1], row[4]) for row in tab.rows("Disks")][0] == ("corrupt", "1 range found, 0 repaired")
-        tab.inspect("damaged-brokers")
+        tab.inspect("corrupt-brokers")
 
 
 def test_marks_the_list_when_a_coordinator_is_slow(new_cluster):

@@ -148,14 +148,14 @@ def test_coordinator_loads_when_its_corrupt_commit_was_removed(originals):
     """Until the corrupt batch is removed, the coordinator must not return an older offset, because consumers would
     silently rewind."""
     machines, client, partition = originals.machines, originals.client, (PLAIN, 0)
-    for group, offset in [("damaged", 1), ("damaged", 2), ("other", 3)]:
+    for group, offset in [("corrupt", 1), ("corrupt", 2), ("other", 3)]:
         client.insist((GROUP, group), *requests.offset_commit(7, group, PLAIN, offset))
     node = stopped(originals)
     bit_rot.spots(*node.segments("__consumer_offsets"))[-2].flip("value")
     machines.boot()
     machines.until_logged(node, "__consumer_offsets-0 has no healthy copy")
     originals.write([partition])
-    assert error_in(client.ask(node, *requests.offset_fetch(7, "damaged", PLAIN)))
+    assert error_in(client.ask(node, *requests.offset_fetch(7, "corrupt", PLAIN)))
     assert tool(stopped(originals), "salvage", "--yes")[0] == 0
     machines.boot()
-    assert [client.committed_offset(group, partition) for group in ("damaged", "other")] == [1, 3]
+    assert [client.committed_offset(group, partition) for group in ("corrupt", "other")] == [1, 3]

@@ -58,7 +58,7 @@ def test_refuses_only_corrupt_batches_when_a_bit_flips(tmp_path, field, topic):
         (spot := next(one for one in spots if one.position > 1.3 * BLOCK)).flip(field)
         code, end = originals.fetch(node, partition, 0)
         refused = originals.refused(node, partition)
-        assert code == 0 and 0 < end <= spot.batch.base_offset, "a read from before the damage ends before it"
+        assert code == 0 and 0 < end <= spot.batch.base_offset, "a read from before the corruption ends before it"
         assert set(offsets(spot.batch)) <= set(refused)
         lost = [other for other in spots if other.batch.base_offset in refused]
         if topic == PLAIN or field in ("attributes to count", "value"):

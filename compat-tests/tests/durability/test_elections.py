@@ -51,16 +51,16 @@ def test_waits_when_absent_replica_acknowledged_alone(new_machines, replicas):
 
 
 @pytest.mark.parametrize(
-    "damage", ["removed active segment", pytest.param("removed directory", marks=pytest.mark.long)]
+    "corruption", ["removed active segment", pytest.param("removed directory", marks=pytest.mark.long)]
 )
-def test_waits_when_best_log_lacks_synced_records(new_machines, damage):
+def test_waits_when_best_log_lacks_synced_records(new_machines, corruption):
     """The corrupt replica is the only ISR member, so nothing proves that the absent replica is complete."""
     machines, numbers = start(new_machines, 3)
     corrupted, lagging, absent = machines.brokers
     machines.terminate(lagging)
     numbers.write(8)
     machines.terminate(absent, corrupted)
-    CORRUPTIONS[damage](corrupted.segments(TOPIC))
+    CORRUPTIONS[corruption](corrupted.segments(TOPIC))
     machines.boot(corrupted, lagging)
     numbers.assert_no_election(lagging)
     machines.boot()

@@ -364,7 +364,8 @@ def test_salvages_a_log_that_was_elected_during_a_hang(new_watched):
         consent.elect_uncleanly(node, "closed")
     assert client.produce(("closed", 0), build_batch([b"after"])) == 18
     machines.until(
-        "the end of the withdrawal", lambda: not client.partitions(node, "closed")["closed", 0]["OfflineReplicas"]
+        "the replica to be eligible again",
+        lambda: not client.partitions(node, "closed")["closed", 0]["OfflineReplicas"],
     )
 
 

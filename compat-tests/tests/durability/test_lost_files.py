@@ -131,7 +131,7 @@ def test_needs_the_operator_only_when_no_replica_is_whole(tmp_path):
             client.ask(first, "ElectLeaders", 1, {"ElectionType": _PREFERRED, "TopicPartitions": None})
             return all(leader(client, node, topic) == first.number for node in machines.brokers for topic in replicated)
 
-        machines.until("the refilled replica to lead", leads_all)
+        machines.until("the resynced replica to lead", leads_all)
         assert [read(client, topic) for topic in replicated] == [ALL] * len(replicated)
 
         # All replicas lose the same records.

@@ -13,15 +13,19 @@ from harness.nodes.broker import STARTED
 pytestmark = pytest.mark.only("ottla", reason="Kafka needs an operator after these failures")
 
 
-@pytest.mark.parametrize("quorum, damage", [*product(["static", "dynamic"], VOTER_CORRUPTIONS), ("dynamic", "new id")])
-def test_voter_returns_without_voting_when_disk_is_lost(new_machines, quorum, damage):
+@pytest.mark.parametrize(
+    "quorum, corruption", [*product(["static", "dynamic"], VOTER_CORRUPTIONS), ("dynamic", "new id")]
+)
+def test_voter_returns_without_voting_when_disk_is_lost(new_machines, quorum, corruption):
     """Only nodes 1 and 2 have the topic. Node 1 loses it, and must not help node 3 to win an election."""
     machines = new_machines("3", quorum=quorum)
     (corrupted, complete, lagging), client = machines.nodes.values(), Client(machines)
     machines.kill(lagging)
     client.create("acknowledged", [[1, 2]])
     machines.kill(corrupted, complete)
-    corrupted.lose_metadata(everything=True) if damage == "new id" else VOTER_CORRUPTIONS[damage](corrupted.data)
+    corrupted.lose_metadata(everything=True) if corruption == "new id" else VOTER_CORRUPTIONS[corruption](
+        corrupted.data
+    )
     machines.begin(corrupted, lagging)
     assert not machines.watch(lambda: STARTED in lagging.log), "the two nodes have elected a leader"
     machines.boot()

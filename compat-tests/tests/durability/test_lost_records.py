@@ -20,14 +20,14 @@ def replicas_with_lost_records(port: int) -> float | None:
     return metric(port, "ottla_replicas_with_lost_records")
 
 
-@pytest.mark.parametrize("damage", CORRUPTIONS)
-def test_keeps_records_when_last_leader_was_corrupt(new_machines, damage):
+@pytest.mark.parametrize("corruption", CORRUPTIONS)
+def test_keeps_records_when_last_leader_was_corrupt(new_machines, corruption):
     """The broker with the corrupt log stops last and starts first. The controller is a separate node."""
     machines = new_machines("1+3")
     corrupted, numbers = machines.nodes[2], Numbers(machines, [2, 3, 4], FIVE_PER_SEGMENT)
     numbers.write(28)
     machines.terminate(*reversed(machines.brokers))
-    CORRUPTIONS[damage](corrupted.segments(TOPIC))
+    CORRUPTIONS[corruption](corrupted.segments(TOPIC))
     port = free_port()
     corrupted.overrides["ottla.http.address"] = f"127.0.0.1:{port}"
     corrupted.configure()

@@ -177,9 +177,9 @@ def test_stops_before_a_batch_when_it_arrives_corrupt(relayed, new_broker):
     source, relay = relayed
     destination = new_broker().start()
     filled(source, "orders", partitions=2)
-    assert write(source, "orders", b"sound value") == (0, 10)
+    assert write(source, "orders", b"valid value") == (0, 10)
     tiering.fill(source, "orders", 5)
-    relay.change = lambda response: response.replace(b"sound value", b"wrong value")
+    relay.change = lambda response: response.replace(b"valid value", b"wrong value")
     mirror = Mirror(source, destination).create(ONE_FETCHER)
     reason = mirror.until_failed("orders")
     assert "batch at offset 10 is corrupt" in reason and "Let another replica lead" in reason

@@ -74,7 +74,7 @@ def test_drops_the_follower_when_one_link_is_cut(new_cluster):
     cluster = start(new_cluster, "1+3")
     cluster.network.cut(2, 3)
     # The partition is idle, so the follower has no lag that could remove it.
-    until("a smaller in-sync set", lambda: set(state(cluster).isr) == {2, 4})
+    until("a smaller ISR", lambda: set(state(cluster).isr) == {2, 4})
     until("a write", lambda: writes.accepts(cluster.nodes[2], "t", 0))
     cluster.network.heal()
     view.until_whole(cluster, "t", 1)

@@ -102,7 +102,7 @@ def test_kafka_loads_groups_after_classic_use_on_ottla(new_broker):
     client = Client(broker)
     topic = client.create("topic")
     bystander, share = Group(client, "bystander"), Group(client, "share")
-    used, corrupted = ({Group(client, f"{name}-{kind.TYPE}"): kind for kind in KINDS} for name in ("used", "damaged"))
+    used, corrupted = ({Group(client, f"{name}-{kind.TYPE}"): kind for kind in KINDS} for name in ("used", "corrupt"))
     for group, kind in (used | corrupted).items():
         assert kind(group, "old", [topic]).join().commit((topic, 0)) == 0
     sharing = {"GroupId": share.name, "MemberId": "old", "SubscribedTopicNames": [topic]}

@@ -105,7 +105,7 @@ def test_reads_old_data_in_java_when_a_change_is_accepted(registry, avro):
                 accepted.append([writer, reader])
     listed = 0
     for (writer, reader), written in zip(accepted, payloads(avro, accepted), strict=True):
-        errors = [one["error"] for one in written if "error" in one and not one["isDamaged"]]
+        errors = [one["error"] for one in written if "error" in one and not one["isCorrupt"]]
         assert all(is_listed(error, reader) for error in errors), f"{errors}\nwriter: {writer}\nreader: {reader}"
         listed += bool(errors)
     assert len(accepted) > 500 and listed < len(accepted) / 50
@@ -127,11 +127,11 @@ def test_judges_payloads_at_the_broker_like_java(broker, registry, avro, topic):
             head = b"\0" + registry.register(f"{name}-value", {"schema": schema}).to_bytes(4)
             for one in written:
                 code, _ = raw.produce_v8(connection, name, raw.build_batch([head + bytes.fromhex(one["hex"])]), acks=1)
-                if not one["isDamaged"] or one.get("isExact"):
+                if not one["isCorrupt"] or one.get("isExact"):
                     assert code == 0, f"{one}\n{schema}"
                 elif "error" in one:
                     assert code == INVALID_RECORD, f"{one}\n{schema}"
-                outcomes[one["isDamaged"], code] += 1
+                outcomes[one["isCorrupt"], code] += 1
     assert min(outcomes[True, 0], outcomes[True, INVALID_RECORD], outcomes[False, 0]) > len(schemas) / 2, outcomes
 
 

@@ -243,7 +243,7 @@ def test_continues_above_an_import_when_metadata_is_corrupt(new_broker, tmp_path
     import_far(broker, "", FAR)
     broker.kill()
     for path in [*store.glob("ottla-backup/*/metadata*"), *store.glob("ottla-schema-ids/*")]:
-        path.write_bytes(b"damage")
+        path.write_bytes(b"garbage")
     lose_and_restore(broker, "--accept-corruption")
     assert Ids().add(broker, "")[0] > FAR
 

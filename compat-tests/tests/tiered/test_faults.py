@@ -275,7 +275,7 @@ def test_uploads_no_corrupt_batch_of_a_local_segment(new_broker, store):
     bit_rot.flip(broker.segments("orders")[1], tiering.BATCH_BYTES - 2)
     tiering.configure(broker, "orders", {"remote.storage.enable": "true"})
     tiering.until_remote(broker, "orders", 10)
-    until("a report of the damage", lambda: re.search(r"(ERROR|WARN) .*orders-0", broker.log))
+    until("a report of the corruption", lambda: re.search(r"(ERROR|WARN) .*orders-0", broker.log))
     tiering.let_tasks_run(broker, "orders")
     copies = [file.read_bytes() for file in tiering.objects(store, "orders") if file.suffix == ".log"]
     assert copies and all(batch.crc_holds for copy in copies for batch in batches(copy))

@@ -149,7 +149,7 @@ def test_keeps_no_upload_that_arrives_corrupt(configured, proxy, checks_md5):
             kinds.remove(kind)
         return is_first
 
-    proxy.damages_upload = is_first_of_its_kind
+    proxy.corrupts_upload = is_first_of_its_kind
     proxy.dropped_headers = set() if checks_md5 else {"content-md5"}
     broker = configured().start()
     tiering.check(broker, tiering.offloaded(broker, "small"), 0, 35)
@@ -165,7 +165,7 @@ def test_reports_the_verification_when_bucket_is_tried(configured, proxy):
     proxy.dropped_headers = {"content-md5"}
     status, output = checked(configured(), "--try-bucket")
     assert status == 0 and output.count("by reading them back") == 2, output
-    proxy.damages_upload = lambda request: part_of(request) == "1"
+    proxy.corrupts_upload = lambda request: part_of(request) == "1"
     status, output = checked(configured(), "--try-bucket")
     assert status == 1 and "the store has corrupted the data" in output, output
 

@@ -98,25 +98,25 @@ kafka-share-groups --bootstrap-server BROKER --describe --all-groups --state --v
 kafka-streams-groups --bootstrap-server BROKER --describe --all-groups --verbose
 kafka-streams-groups --bootstrap-server BROKER --describe --all-groups --members --verbose
 kafka-streams-groups --bootstrap-server BROKER --describe --all-groups --state --verbose
-kafka-dump-log --files DIR/sound/{LOG}
-kafka-dump-log --files DIR/sound/{LOG} --deep-iteration
-kafka-dump-log --files DIR/sound/{LOG},DIR/cut/{LOG} --print-data-log
-kafka-dump-log --files DIR/sound/{LOG} --print-data-log --skip-record-metadata
-kafka-dump-log --files DIR/sound/{LOG} --print-data-log --max-bytes 150
-kafka-dump-log --files DIR/sound/{LOG} --value-decoder-class org.apache.kafka.tools.api.IntegerDecoder
-kafka-dump-log --files DIR/sound/{LOG} --offsets-decoder
-kafka-dump-log --files DIR/sound/{LOG} --cluster-metadata-decoder --max-bytes 100
+kafka-dump-log --files DIR/valid/{LOG}
+kafka-dump-log --files DIR/valid/{LOG} --deep-iteration
+kafka-dump-log --files DIR/valid/{LOG},DIR/cut/{LOG} --print-data-log
+kafka-dump-log --files DIR/valid/{LOG} --print-data-log --skip-record-metadata
+kafka-dump-log --files DIR/valid/{LOG} --print-data-log --max-bytes 150
+kafka-dump-log --files DIR/valid/{LOG} --value-decoder-class org.apache.kafka.tools.api.IntegerDecoder
+kafka-dump-log --files DIR/valid/{LOG} --offsets-decoder
+kafka-dump-log --files DIR/valid/{LOG} --cluster-metadata-decoder --max-bytes 100
 kafka-dump-log --files DIR/old/{LOG} --print-data-log
 kafka-dump-log --files DIR/flipped/{LOG}
 kafka-dump-log --files DIR/zeros/{LOG}
-kafka-dump-log --files DIR/sound/{LOG[:-4]}.index,DIR/sound/{LOG[:-4]}.timeindex
+kafka-dump-log --files DIR/valid/{LOG[:-4]}.index,DIR/valid/{LOG[:-4]}.timeindex
 kafka-dump-log --files DIR/wrong/{LOG[:-4]}.index
 kafka-dump-log --files DIR/wrong/{LOG[:-4]}.timeindex
 kafka-dump-log --files DIR/wrong/{LOG[:-4]}.index --verify-index-only
-kafka-dump-log --files DIR/sound/{LOG[:-4]}.index,DIR/sound/{LOG[:-4]}.timeindex --index-sanity-check
+kafka-dump-log --files DIR/valid/{LOG[:-4]}.index,DIR/valid/{LOG[:-4]}.timeindex --index-sanity-check
 kafka-dump-log --files DIR/active/{LOG[:-4]}.index
 kafka-dump-log --files DIR/empty/{LOG[:-4]}.index
-kafka-dump-log --files DIR/{LOG[:-4]}.snapshot,DIR/damaged/{LOG[:-4]}.snapshot,DIR/{LOG[:-4]}.txnindex
+kafka-dump-log --files DIR/{LOG[:-4]}.snapshot,DIR/corrupt/{LOG[:-4]}.snapshot,DIR/{LOG[:-4]}.txnindex
 kafka-dump-log --files DIR/unknown,DIR/other.txt
 kafka-dump-log --files DIR/offsets/{LOG} --offsets-decoder
 kafka-dump-log --files DIR/transactions/{LOG} --transaction-log-decoder

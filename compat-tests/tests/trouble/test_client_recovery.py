@@ -168,7 +168,7 @@ def test_clients_recover_when_a_corrupt_segment_is_restored(new_cluster):
     corrupted = bit_rot.spots(*node.segments(TOPIC))[1]
     corrupted.flip("value")
     with Applications(cluster.bootstrap, TOPIC) as applications:
-        until("the damage", lambda: "has no healthy copy" in node.log)
+        until("the corruption", lambda: "has no healthy copy" in node.log)
         until_answered(node, "FETCH")
         node.terminate()
         corrupted.flip("value")

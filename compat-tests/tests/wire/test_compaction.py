@@ -181,11 +181,11 @@ def test_kill_during_a_cleaning_keeps_the_last_records(new_broker):
 
 def test_corrupt_log_does_not_hold_up_others(new_broker):
     broker = new_broker(BUSY | {"log.cleaner.enable": "false"}).start()
-    names = [create_topic(broker.bootstrap, name, 1, COMPACTED) for name in ("damaged", "healthy")]
+    names = [create_topic(broker.bootstrap, name, 1, COMPACTED) for name in ("corrupt", "healthy")]
     for name in names:
         produce(broker.bootstrap, name, [record(number) for number in range(1000)])
     assert broker.terminate() in (0, 143)
-    first = broker.segments("damaged")[0]
+    first = broker.segments("corrupt")[0]
     content = bytearray(first.read_bytes())
     # The length of the first record, after the batch header.
     content[61:66] = b"\xff" * 5
@@ -193,7 +193,7 @@ def test_corrupt_log_does_not_hold_up_others(new_broker):
     broker.properties["log.cleaner.enable"] = "true"
     broker.write_config()
     compacted(start(broker, "healthy"), "healthy")
-    until("a report", lambda: [line for line in broker.log.splitlines() if "damaged-0" in line and "clean" in line])
+    until("a report", lambda: [line for line in broker.log.splitlines() if "corrupt-0" in line and "clean" in line])
     assert first.read_bytes() == content
 
 

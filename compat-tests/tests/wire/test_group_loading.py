@@ -143,7 +143,7 @@ def test_loads_other_groups_when_a_record_is_malformed(kind, broker, group, sour
     assert PROFILE[kind.TYPE] in {record.type for record in records}
     short_values = [record._replace(value=record.value[:3]) for record in records if record.value]
     short_keys = [record._replace(rest=record.rest[:1]) for record in records if record.rest]
-    group_log.write(broker, f"{group.name}-damaged", short_values + short_keys)
+    group_log.write(broker, f"{group.name}-corrupt", short_values + short_keys)
     later = copy(broker, group, records)
     adopt(group, members)
     adopt(later, members)

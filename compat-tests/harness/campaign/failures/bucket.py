@@ -167,8 +167,8 @@ def _fail_store_and_cut(scene: Scene) -> str:
 
 def _corrupt_uploads(scene: Scene) -> None:
     proxy = scene.site.proxy
-    scene.undo.callback(setattr, proxy, "damages_upload", proxy.damages_upload)
-    proxy.damages_upload = lambda _: len(proxy.requests) % 3 == 0
+    scene.undo.callback(setattr, proxy, "corrupts_upload", proxy.corrupts_upload)
+    proxy.corrupts_upload = lambda _: len(proxy.requests) % 3 == 0
     _archive(scene).fill()
 
 
@@ -359,7 +359,7 @@ def _restore_test(scene: Scene) -> None:
         seen = History(archived=promised, released=history.released)
         ends = {partition: max(archive.promised(partition), default=-1) + 1 for partition in promised}
         observations.consume(second, client, seen, ends, committed=False)
-        assert not (found := anomalies(seen)), f"the drill's cluster: {'; '.join(map(str, found))}"
+        assert not (found := anomalies(seen)), f"the restore test's cluster: {'; '.join(map(str, found))}"
         for partition in 3 * archive.partitions:
             archive.append(client, partition)
         second.watch(seconds=1)
