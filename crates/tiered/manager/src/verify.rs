@@ -13,7 +13,8 @@ pub(crate) enum VerifyError {
     /// An object is missing or corrupt.
     #[error("{0}")]
     Incomplete(String),
-    /// A request to the object store failed, so the segment may still be complete.
+    /// A request to the object store failed, or the manifest has a newer format, so the segment may still be
+    /// complete.
     #[error(transparent)]
     Store(#[from] BucketError),
 }
@@ -31,6 +32,7 @@ pub(crate) async fn verify(bucket: &Bucket, segment: &RemoteSegment) -> Result<(
         Err(error) if error.is_missing() || error.has_wrong_size() => return Err(lacks(&names.manifest)),
         json => json?,
     };
+    Manifest::check_format(&names.manifest, &json).map_err(BucketError::Unusable)?;
     let manifest = Manifest::decode(&json)
         .map_err(|why| VerifyError::Incomplete(format!("cannot use {}: {why}", names.manifest)))?;
     let log_bytes = manifest.stored_range(0..manifest.log_bytes()).end;
@@ -40,4 +42,52 @@ pub(crate) async fn verify(bucket: &Bucket, segment: &RemoteSegment) -> Result<(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::path::Path;
+
+    use bytes::Bytes;
+    use ottla_config::{StoreConfig, StoreLocation};
+    use ottla_tiered_core::SegmentId;
+    use ottla_types::{Millis, TopicId, TopicPartitionId};
+    use uuid::Uuid;
+
+    use super::*;
+
+    /// Returns a bucket in `root`, and a segment whose only object is a manifest in a newer format.
+    pub(crate) async fn store_newer_manifest(root: &Path) -> (Bucket, RemoteSegment) {
+        let config = StoreConfig {
+            location: StoreLocation::Directory(root.to_owned()),
+            prefix: "cluster/".to_owned(),
+            options: Vec::new(),
+            request_timeout_ms: 600_000,
+        };
+        let bucket = Bucket::open(&config).expect("valid settings");
+        let segment = RemoteSegment {
+            id: SegmentId(Uuid::from_u128(1)),
+            topic: "topic".into(),
+            partition: TopicPartitionId { topic: TopicId(Uuid::from_u128(7)), partition: 0 },
+            max_timestamp: 0,
+            size: 100,
+            epochs: vec![(0, 0)],
+            offsets: 0..1,
+            has_no_aborts: true,
+            custom: None,
+            broker: 1,
+            started: Millis(0),
+        };
+        let names = ObjectNames::for_segment(bucket.prefix(), &segment).expect("valid names");
+        bucket.put(&names.manifest, Bytes::from_static(br#"{"version":"2"}"#)).await.expect("written");
+        (bucket, segment)
+    }
+
+    #[tokio::test]
+    async fn does_not_call_segment_incomplete_when_manifest_is_newer() {
+        let root = tempfile::tempdir().expect("a directory");
+        let (bucket, segment) = store_newer_manifest(root.path()).await;
+        let result = verify(&bucket, &segment).await;
+        assert!(matches!(result, Err(VerifyError::Store(BucketError::Unusable(_)))), "{result:?}");
+    }
 }

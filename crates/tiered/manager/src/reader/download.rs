@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_bucket::BucketError;
+use ottla_bucket::{Bucket, BucketError};
 use ottla_tiered_core::{
     FormatError, RemoteSegment, SegmentState,
     indexes::Indexes,
@@ -44,10 +44,40 @@ async fn verify_blocking<T: Send + 'static>(
     })
 }
 
+fn object_names(bucket: &Bucket, segment: &RemoteSegment) -> Result<ObjectNames, DownloadError> {
+    ObjectNames::for_segment(bucket.prefix(), segment).map_err(|error| {
+        DownloadError(DownloadFailure::Corruption, format!("its objects have no valid names: {error}"))
+    })
+}
+
+async fn load_layout(bucket: &Bucket, segment: &Arc<RemoteSegment>) -> Result<SegmentLayout, DownloadError> {
+    let names = object_names(bucket, segment)?;
+    let segment = Arc::clone(segment);
+    let (manifest, indexes) = tokio::join!(
+        bucket.get(&names.manifest, MAX_MANIFEST_BYTES),
+        bucket.get(&names.indexes, MAX_INDEXES_BYTES)
+    );
+    // Check the format first, because a segment in a newer format need not have the same objects.
+    let manifest = manifest?;
+    Manifest::check_format(&names.manifest, &manifest).map_err(BucketError::Unusable)?;
+    let indexes = indexes?;
+    verify_blocking(move || {
+        let manifest = Manifest::decode(&manifest).map_err(|error| corrupt(&names.manifest, &error))?;
+        // A compressed segment can only be downloaded in whole blocks of several megabytes, so its chunks
+        // are larger.
+        let chunk_bytes = if manifest.is_compressed() { MAX_SPAN_BYTES } else { CHUNK_BYTES };
+        let indexes = Indexes::decode(&segment, &manifest, &indexes, chunk_bytes)
+            .map_err(|error| corrupt(&names.indexes, &error))?;
+        Ok(SegmentLayout { segment, manifest, indexes })
+    })
+    .await
+}
+
 impl Reader {
     /// Loads the manifest and the indexes of a segment into the cache.
     pub(super) async fn download_layout(self: Arc<Self>, segment: Arc<RemoteSegment>) {
-        let result = self.load_layout(&segment).await.map_err(|failed| self.report(&segment, failed));
+        let result =
+            load_layout(&self.bucket, &segment).await.map_err(|failed| self.report(&segment, failed));
         let result = result.map(|layout| (layout.indexes.memory() as u64, layout));
         let result = result.map(|(bytes, layout)| (Arc::new(layout), bytes));
         self.with_caches(|caches, now| caches.layouts.finish(segment.id, result, now));
@@ -60,33 +90,8 @@ impl Reader {
         self.with_caches(|caches, now| caches.finish_span(&layout, span, result, now));
     }
 
-    fn names(&self, segment: &RemoteSegment) -> Result<ObjectNames, DownloadError> {
-        ObjectNames::for_segment(self.bucket.prefix(), segment).map_err(|error| {
-            DownloadError(DownloadFailure::Corruption, format!("its objects have no valid names: {error}"))
-        })
-    }
-
-    async fn load_layout(&self, segment: &Arc<RemoteSegment>) -> Result<SegmentLayout, DownloadError> {
-        let names = self.names(segment)?;
-        let segment = Arc::clone(segment);
-        let (manifest, indexes) = tokio::try_join!(
-            self.bucket.get(&names.manifest, MAX_MANIFEST_BYTES),
-            self.bucket.get(&names.indexes, MAX_INDEXES_BYTES)
-        )?;
-        verify_blocking(move || {
-            let manifest = Manifest::decode(&manifest).map_err(|error| corrupt(&names.manifest, &error))?;
-            // A compressed segment can only be downloaded in whole blocks of several megabytes, so its chunks
-            // are larger.
-            let chunk_bytes = if manifest.is_compressed() { MAX_SPAN_BYTES } else { CHUNK_BYTES };
-            let indexes = Indexes::decode(&segment, &manifest, &indexes, chunk_bytes)
-                .map_err(|error| corrupt(&names.indexes, &error))?;
-            Ok(SegmentLayout { segment, manifest, indexes })
-        })
-        .await
-    }
-
     async fn load_span(&self, layout: &Arc<SegmentLayout>, span: Span) -> Result<Batches, DownloadError> {
-        let name = self.names(&layout.segment)?.log;
+        let name = object_names(&self.bucket, &layout.segment)?.log;
         let layout = Arc::clone(layout);
         let range = layout.manifest.stored_range(layout.indexes.chunks.join(span.numbers()).bytes);
         let bytes = range.end.saturating_sub(range.start);
@@ -143,5 +148,22 @@ impl Reader {
                 segment.offsets.end
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verify::tests::store_newer_manifest;
+
+    #[tokio::test]
+    async fn does_not_call_segment_corrupt_when_manifest_is_newer() {
+        let root = tempfile::tempdir().expect("a directory");
+        let (bucket, segment) = store_newer_manifest(root.path()).await;
+        let Err(DownloadError(failure, text)) = load_layout(&bucket, &Arc::new(segment)).await else {
+            panic!("the manifest was accepted");
+        };
+        assert_eq!(failure, DownloadFailure::Store, "{text}");
+        assert!(text.contains("has format 2"), "{text}");
     }
 }
