@@ -232,29 +232,33 @@ impl Hosting {
     }
 
     /// Puts the replicas of a directory back into service after its disk has hung, and applies the metadata
-    /// changes that they have missed.
+    /// changes that they have missed. If the disk hangs again meanwhile, they stay out of service until the
+    /// next call.
     pub(crate) fn resume(&mut self, dir: &Dir) {
         let Components { registry, assignments, .. } = self.components.clone();
-        tracing::info!(
-            "Log dir {} answers again. Its replicas are back in service and rejoin the ISR",
-            dir.path().display()
-        );
         if self.closed {
-            return dir.activity.set_state(DiskState::Healthy);
+            dir.activity.recover(|| ());
+            return;
         }
         let image = registry.image();
         let mut replicas = Vec::new();
         registry.each_in(dir, |replica| replicas.push(Arc::clone(replica)));
         let topics: HashSet<TopicId> = replicas.iter().map(|replica| replica.topic_id).collect();
-        // Configuration changes were skipped during the hang, so apply the settings of all topics.
-        self.apply_topic_configs(&image, &image, true);
-        // Without a previous state, the role of every partition is applied again.
-        self.host_topics(
-            topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)),
-        );
-        // Requests are served only from here on, because only now have former leaders learned that they were
-        // replaced.
-        dir.activity.set_state(DiskState::Healthy);
+        // Requests are served only after this step, in which former leaders learn that they were replaced.
+        let is_healthy = dir.activity.recover(|| {
+            // Configuration changes were skipped during the hang, so apply the settings of all topics.
+            self.apply_topic_configs(&image, &image, true);
+            // Without a previous state, the role of every partition is applied again.
+            self.host_topics(
+                topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)),
+            );
+        });
+        if is_healthy {
+            tracing::info!(
+                "Log dir {} answers again. Its replicas are back in service and rejoin the ISR",
+                dir.path().display()
+            );
+        }
         for (replica, reason) in std::mem::take(&mut self.pending_removals) {
             self.remove(&replica, reason);
         }

@@ -321,7 +321,11 @@ impl Dirs {
         if self.opened.len() > 1 {
             let probes: Vec<_> = self.online().filter_map(|dir| Some((dir, dir.probe()?))).collect();
             for (dir, number) in probes {
-                let should_stop = || dir.hangs() || dir.is_offline() || dir.threads.probe.alarm.is_stopped();
+                let should_stop = || {
+                    dir.activity.state() == DiskState::Hung
+                        || dir.is_offline()
+                        || dir.threads.probe.alarm.is_stopped()
+                };
                 dir.activity.wait_for_probe(number, should_stop);
             }
         }

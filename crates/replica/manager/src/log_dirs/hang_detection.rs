@@ -12,7 +12,7 @@
 //! - It becomes `Hung` when a write, a sync or a probe exceeds the hang timeout.
 //! - `Hung` becomes `Recovering` when those operations have finished.
 //! - `Recovering` becomes `Healthy` when the directory's upkeep thread has applied the metadata changes that
-//!   its replicas have missed. That step is outside this module.
+//!   its replicas have missed ([`DiskActivity::recover`]). Until then, it can become `Hung` again.
 
 use std::{
     sync::{
@@ -51,9 +51,14 @@ pub enum DiskState {
     Hung,
 }
 
+/// The value of `DiskActivity::state` during [`DiskActivity::recover`], which reads as `Recovering`. A hang
+/// overwrites it, so that `recover` notices even a hang that has already ended.
+const CATCHING_UP: u8 = 4;
+
 /// Tracks the running operations on the disk of one log directory.
 #[derive(Default)]
 pub(crate) struct DiskActivity {
+    /// A [`DiskState`], or [`CATCHING_UP`].
     state: AtomicU8,
     /// Two counters of running operations, which reveal the age of the oldest one without a timestamp for
     /// each.
@@ -82,11 +87,24 @@ struct Probes {
 impl DiskActivity {
     pub(crate) fn state(&self) -> DiskState {
         use DiskState::{Healthy, Hung, Recovering, Stalled};
-        [Healthy, Stalled, Recovering, Hung][usize::from(self.state.load(Ordering::Acquire))]
+        [Healthy, Stalled, Recovering, Hung, Recovering][usize::from(self.state.load(Ordering::Acquire))]
     }
 
     pub(crate) fn set_state(&self, state: DiskState) {
         self.state.store(state as u8, Ordering::Release);
+    }
+
+    /// If the disk is `Recovering`, runs `catch_up`, makes the disk `Healthy` and returns true. Returns false
+    /// if the disk has hung again in the meantime, because `catch_up` may then have skipped replicas.
+    pub(crate) fn recover(&self, catch_up: impl FnOnce()) -> bool {
+        let change = |from: u8, to: u8| {
+            self.state.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
+        };
+        if !change(DiskState::Recovering as u8, CATCHING_UP) {
+            return false;
+        }
+        catch_up();
+        change(CATCHING_UP, DiskState::Healthy as u8)
     }
 
     /// Runs a short write that a client or a leader waits for. If it takes long, the disk counts as stalled.
@@ -200,8 +218,8 @@ impl HangDetector {
         let oldest = self.operation_ms.max(self.probe_ms);
         match before {
             DiskState::Hung if oldest == 0 => DiskState::Recovering,
-            DiskState::Hung | DiskState::Recovering => before,
             _ if oldest >= timeout_ms => DiskState::Hung,
+            DiskState::Hung | DiskState::Recovering => before,
             _ if self.operation_ms >= STALL_MS => DiskState::Stalled,
             _ => DiskState::Healthy,
         }
@@ -241,6 +259,32 @@ mod tests {
         activity.ask_for_probe();
         activity.probe_if_asked(|| assert_eq!(states(&mut ages, &activity, 3), [Healthy, Healthy, Hung]));
         assert_eq!(states(&mut ages, &activity, 1), [Recovering]);
+    }
+
+    #[test]
+    fn hangs_again_when_an_operation_does_not_end_during_recovery() {
+        let mut ages = HangDetector::default();
+        let activity = DiskActivity::default();
+        activity.set_state(Recovering);
+        activity.run_write(|| {
+            assert_eq!(states(&mut ages, &activity, 4), [Recovering, Recovering, Recovering, Hung]);
+        });
+        assert_eq!(states(&mut ages, &activity, 1), [Recovering]);
+    }
+
+    #[test]
+    fn becomes_healthy_only_when_no_hang_interrupts_the_recovery() {
+        let activity = DiskActivity::default();
+        activity.set_state(Recovering);
+        assert!(!activity.recover(|| activity.set_state(Hung)));
+        assert!(!activity.recover(|| panic!("the disk hangs")));
+        activity.set_state(Recovering);
+        assert!(!activity.recover(|| {
+            activity.set_state(Hung);
+            activity.set_state(Recovering);
+        }));
+        assert!(activity.recover(|| assert_eq!(activity.state(), Recovering)));
+        assert_eq!(activity.state(), Healthy);
     }
 
     #[test]

@@ -92,6 +92,8 @@ impl DirScheduler {
         let dir = &self.dir;
         let schedule = &self.dir.upkeep_schedule;
         if dir.activity.state() == DiskState::Recovering {
+            // Probe the disks first, so that this thread does not block on one while it holds the lock.
+            self.components.dirs.wait_for_probes();
             self.hosting.lock().resume(dir);
         }
         if dir.is_offline() || dir.hangs() {
