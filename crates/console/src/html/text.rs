@@ -45,9 +45,11 @@ pub(crate) fn parse_timestamp(text: &str) -> Result<i64> {
             return None;
         }
         let ms: i64 = format!("{fraction:0<3.3}").parse().ok()?;
-        let parts = text.split(['-', 'T', ' ', ':']).map(|part| part.parse::<u16>().ok());
-        let parts: Vec<u16> =
-            parts.collect::<Option<_>>().filter(|parts: &Vec<_>| (3..=6).contains(&parts.len()))?;
+        let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "0"));
+        let (year, month_and_day) = date.split_once('-')?;
+        let (month, day) = month_and_day.split_once('-')?;
+        let parts = [year, month, day].into_iter().chain(time.splitn(3, ':')).map(parse_digits);
+        let parts: Vec<u16> = parts.collect::<Option<_>>()?;
         let part = |at: usize| u8::try_from(parts.get(at).copied().unwrap_or(0)).ok();
         let date =
             Date::from_calendar_date(parts[0].into(), Month::try_from(part(1)?).ok()?, part(2)?).ok()?;
@@ -55,6 +57,11 @@ pub(crate) fn parse_timestamp(text: &str) -> Result<i64> {
         (seconds >= 0).then_some(seconds * 1000 + ms)
     };
     parse().ok_or_else(|| PageError::invalid("Write the time in UTC, such as 2026-01-31 14:30."))
+}
+
+/// Parses a number without a sign. `str::parse` alone would accept the `+01` of an offset from UTC.
+fn parse_digits(text: &str) -> Option<u16> {
+    if text.starts_with('+') { None } else { text.parse().ok() }
 }
 
 /// Joins the first items of a list, and counts the rest.
@@ -93,6 +100,13 @@ mod tests {
         assert_eq!(exact("2026-01-01T00:00:00.05").as_deref(), Some("2026-01-01 00:00:00.050"));
         assert_eq!([exact("2026-01-01 14.30"), exact("2026-01-01T00:00:00.000+01:00")], [None, None]);
         assert_eq!([format_timestamp(-1), format_timestamp(i64::MAX)], ["–", "–"]);
+    }
+
+    #[test]
+    fn rejects_a_time_when_it_has_an_offset_from_utc() {
+        for time in ["T14:30-05", " 14:30 +01", "T14-05:00", " 14:30:00+01", " +01", "-05"] {
+            assert!(parse_timestamp(&format!("2026-01-31{time}")).is_err(), "{time}");
+        }
     }
 
     #[test]
