@@ -1,4 +1,8 @@
 //! Turns the fields of an options message into names and values.
+//!
+//! A small hostile schema can cause a lot of work, so each `charge_steps` call takes an estimate of the work
+//! from the schema's `StepBudget`, and refuses the schema once that is used up. The numbers are only rough
+//! weights: `len / 8`, for example, counts one step for every eight bytes.
 
 use std::collections::BTreeMap;
 

@@ -1,16 +1,20 @@
 //! Reads the backed-up consumer *positions* (committed offsets, share start offsets and Kafka Connect's
 //! source offsets) for a restore, and feeds them to the [`Chooser`].
 //!
-//! The newest positions may be ahead of the restored records, so the backup keeps older objects too, and the
-//! chooser picks those whose output is all restored. The objects belong to *parts* ([`BackupSection`]), which
-//! are read in this order:
+//! An application writes its results to other topics, and then commits the offset of its input. Offsets reach
+//! the backup sooner than records do, so restoring the newest ones could make the application skip input
+//! whose results were lost. The backup therefore keeps older snapshots of the positions too, and the chooser
+//! takes the newest snapshot whose results were all restored.
 //!
-//! 1. `Ends`: the log end offsets that each broker has recorded, which show how far the output of each
-//!    position can reach.
-//! 2. `Offsets`: the positions of the groups, for one partition of `__consumer_offsets` (a *shard*) at a
-//!    time.
-//! 3. `Sources`: the offsets to which the logs with Connect's source offsets can be rewound, if there are
-//!    such logs.
+//! A backup is divided into *sections* ([`BackupSection`]), each with its own history of objects. Three kinds
+//! of sections are read here, in this order:
+//!
+//! 1. `Ends`: where each broker's logs ended after a snapshot was taken. If all logs are restored up to these
+//!    offsets, no results of that snapshot are lost.
+//! 2. `Offsets`: the snapshots of the groups' positions, in one section for each partition of
+//!    `__consumer_offsets`.
+//! 3. `Sources`: where the logs with Connect's source offsets ended at earlier times. Connect stores these
+//!    positions as records, so a restore goes back to older ones by ending the log at such an offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,10 +46,20 @@ pub(crate) struct BackupObjects<'a> {
 /// An error message for each corrupt object.
 type CorruptObjects = BTreeMap<BackupObjectName, String>;
 
+/// What the bucket holds under a listed name.
+enum StoredObject {
+    /// The object's entries.
+    Intact(Vec<Bytes>),
+    /// A description of the corruption.
+    Corrupt(String),
+    /// A running cluster has deleted the object since the listing.
+    Deleted,
+}
+
 impl BackupObjects<'_> {
-    /// Returns the positions for these logs. A corrupt object is skipped in favor of other objects in the
-    /// history, and is only added to `corruption` if its partition of `__consumer_offsets` has no intact
-    /// object at all.
+    /// Returns the positions for these logs. A corrupt object is skipped in favor of the others in its
+    /// section. Its error message is only added to `unrecoverable_errors` if it belongs to an `Offsets`
+    /// section that has no intact object at all.
     ///
     /// Fails if object storage fails, or if the operator must choose with `--offsets`.
     pub(crate) async fn positions(
@@ -53,30 +67,33 @@ impl BackupObjects<'_> {
         image: &Image,
         logs: &RestoredLogs,
         choice: Option<OffsetChoice>,
-        corruption: &mut Vec<String>,
+        unrecoverable_errors: &mut Vec<String>,
     ) -> Result<Positions, String> {
-        let mut corrupt = CorruptObjects::new();
+        let mut skipped_objects = CorruptObjects::new();
         let ends = self
-            .read(&|section| matches!(section, BackupSection::Ends(_)), LogEnds::decode, &mut corrupt)
+            .read(&|section| matches!(section, BackupSection::Ends(_)), LogEnds::decode, &mut skipped_objects)
             .await?;
         let ends = LogEndHistory::new(ends.into_iter().rev().map(|(_, ends)| ends).collect());
-        let shards = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
-        let shards: Vec<BackupSection> = (0..shards).map(BackupSection::Offsets).collect();
-        // The chooser first needs the ids of all groups, to assign the repartition topics to them.
+        let partitions = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
+        let sections: Vec<BackupSection> = (0..partitions).map(BackupSection::Offsets).collect();
+        // A Kafka Streams application sends records to itself through repartition topics, so it may have to
+        // go back further than other groups. Only the group id at the start of such a topic's name tells
+        // whose it is, and one id can be a prefix of another, so the chooser needs all ids in advance.
         let mut groups = BTreeSet::new();
-        for batch in shards.chunks(PARALLEL_READS) {
-            let newest = try_join_all(batch.iter().map(|shard| self.newest_groups(*shard))).await?;
+        for batch in sections.chunks(PARALLEL_READS) {
+            let newest = try_join_all(batch.iter().map(|section| self.newest_groups(*section))).await?;
             groups.extend(newest.into_iter().flat_map(Snapshot::into_keys));
         }
 
         let mut chooser = Chooser::new(image, logs, &ends, &groups, choice);
         let mut missing = 0;
-        for shard in shards {
-            let history = self.read(&|section| section == shard, snapshot::decode, &mut corrupt).await?;
+        for section in sections {
+            let history =
+                self.read(&|other| other == section, snapshot::decode, &mut skipped_objects).await?;
             if history.is_empty() {
                 missing += 1;
-                let names = self.names.iter().filter(|name| name.section == shard);
-                corruption.extend(names.filter_map(|name| corrupt.remove(name)));
+                let names = self.names.iter().filter(|name| name.section == section);
+                unrecoverable_errors.extend(names.filter_map(|name| skipped_objects.remove(name)));
             }
             chooser.add_groups(&history);
         }
@@ -84,7 +101,11 @@ impl BackupObjects<'_> {
             let decode = |entries: &[Bytes]| decode_offsets(entries.first()?);
             chooser.add_sources(
                 &self
-                    .read(&|section| matches!(section, BackupSection::Sources(_)), decode, &mut corrupt)
+                    .read(
+                        &|section| matches!(section, BackupSection::Sources(_)),
+                        decode,
+                        &mut skipped_objects,
+                    )
                     .await?,
             );
         }
@@ -99,38 +120,48 @@ impl BackupObjects<'_> {
             positions.groups.retain(|_, group| !group.is_share);
             positions.losses.push("share groups, which are newer than the backup's metadata".into());
         }
-        positions
-            .losses
-            .extend(corrupt.values().map(|why| format!("{why}. The restore uses other generations")));
+        positions.losses.extend(
+            skipped_objects
+                .values()
+                .map(|why| format!("{why}. The restore skips it and uses the intact objects")),
+        );
         Ok(positions)
     }
 
-    /// Returns the groups in the newest intact object of a part.
-    async fn newest_groups(&self, shard: BackupSection) -> Result<Snapshot, String> {
-        for name in self.newest_first(&|section| section == shard) {
-            if let Some(groups) = self.get(name).await?.and_then(|entries| snapshot::decode(&entries.ok()?)) {
+    /// Returns the groups in the newest intact object of a section.
+    async fn newest_groups(&self, section: BackupSection) -> Result<Snapshot, String> {
+        for name in self.newest_first(&|other| other == section) {
+            if let StoredObject::Intact(entries) = self.get(name).await?
+                && let Some(groups) = snapshot::decode(&entries)
+            {
                 return Ok(groups);
             }
         }
         Ok(Snapshot::new())
     }
 
-    /// Returns the intact objects of the wanted parts, newest first.
+    /// Returns the intact objects of the wanted sections, newest first.
     async fn read<T>(
         &self,
         is_wanted: &dyn Fn(BackupSection) -> bool,
         decode: fn(&[Bytes]) -> Option<T>,
-        corrupt: &mut CorruptObjects,
+        skipped_objects: &mut CorruptObjects,
     ) -> Result<Vec<(BackupObjectName, T)>, String> {
         let mut intact = Vec::new();
         for batch in self.newest_first(is_wanted).chunks(PARALLEL_READS) {
             for (name, object) in batch.iter().zip(join_all(batch.iter().map(|name| self.get(*name))).await) {
-                let Some(entries) = object? else { continue };
-                match entries
-                    .and_then(|entries| decode(&entries).ok_or_else(|| "an entry is malformed".into()))
-                {
+                let contents = match object? {
+                    StoredObject::Intact(entries) => {
+                        decode(&entries).ok_or_else(|| "an entry is malformed".to_owned())
+                    }
+                    StoredObject::Corrupt(why) => Err(why),
+                    StoredObject::Deleted => continue,
+                };
+                match contents {
                     Ok(contents) => intact.push((*name, contents)),
-                    Err(why) => _ = corrupt.insert(*name, format!("{}{name} is corrupt: {why}", self.dir)),
+                    Err(why) => {
+                        _ = skipped_objects.insert(*name, format!("{}{name} is corrupt: {why}", self.dir))
+                    }
                 }
             }
         }
@@ -143,13 +174,15 @@ impl BackupObjects<'_> {
         names.into_iter().rev().collect()
     }
 
-    /// Returns the entries of an object, or an inner error if it is corrupt. Returns `None` if a running
-    /// cluster has pruned it from the history since the listing.
-    async fn get(&self, name: BackupObjectName) -> Result<Option<Result<Vec<Bytes>, String>>, String> {
+    /// Reads an object. Fails if object storage fails, or if the object has a newer format.
+    async fn get(&self, name: BackupObjectName) -> Result<StoredObject, String> {
         let path = format!("{}{name}", self.dir);
         match self.bucket.get(&path, MAX_OBJECT_BYTES).await {
-            Ok(object) => name.check_format(&path, &object).map(|()| Some(name.decode(object))),
-            Err(error) if error.is_missing() => Ok(None),
+            Ok(object) => {
+                name.check_format(&path, &object)?;
+                Ok(name.decode(object).map_or_else(StoredObject::Corrupt, StoredObject::Intact))
+            }
+            Err(error) if error.is_missing() => Ok(StoredObject::Deleted),
             Err(error) => Err(error.to_string()),
         }
     }
