@@ -346,6 +346,9 @@ pub struct CommitMirroredOffsets {
 /// Lowers the offsets of a group that lie beyond the end of a mirrored partition, because the group would
 /// otherwise skip records that are produced later. Also renews the mirrored offsets of these partitions, so
 /// that they do not expire.
+///
+/// Fails with `UNSTABLE_OFFSET_COMMIT` while an open transaction has a new value for an offset that must be
+/// lowered. The other offsets are still lowered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CapMirroredOffsets {
     /// The group.

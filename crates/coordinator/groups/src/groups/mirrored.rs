@@ -78,16 +78,24 @@ impl Groups {
     ) -> GroupDecision {
         let mut context = self.shared.begin_decision(ctx);
         let offsets = self.groups.get(&request.group_id).map(|group| &group.offsets);
+        let mut error = ErrorCode::NONE;
         for (topic, partition, old) in offsets.into_iter().flat_map(|it| it.iter()) {
             let at = TopicPartition::new(topic.clone(), partition);
             let Some(&end) = request.ends.get(&at) else { continue };
+            // Do not write an offset for which an open transaction has a new value. The record would come
+            // later in the log, and would therefore win even after the transaction commits. As the
+            // transaction may also abort, an offset beyond the end makes the sender try again.
+            if offsets.is_some_and(|it| it.is_unstable(topic, partition)) {
+                if end < old.offset {
+                    error = ErrorCode::UNSTABLE_OFFSET_COMMIT;
+                }
+                continue;
+            }
             let mut value = old.clone();
             if end < old.offset {
                 value = CommittedOffset { offset: end, leader_epoch: -1, ..value };
             }
-            // Do not renew an offset for which an open transaction has a new value. The renewal would come
-            // later in the log, and would therefore win even after the transaction commits.
-            if needs_renewal(&context, old) && offsets.is_some_and(|it| !it.is_unstable(topic, partition)) {
+            if needs_renewal(&context, old) {
                 value.commit_timestamp_ms = context.wall_ms();
             }
             if value != *old {
@@ -95,7 +103,7 @@ impl Groups {
                 context.records.push(Record::Offset { group, topic: at.topic, partition, value });
             }
         }
-        context.respond(from, GroupResponse::Done(ErrorCode::NONE));
+        context.respond(from, GroupResponse::Done(error));
         context.finish()
     }
 }
