@@ -8,8 +8,9 @@ use std::{path::Path, process::ExitCode, sync::Arc};
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_config::{BrokerConfig, ConfigError, LoadedConfig};
 use ottla_storage::{
-    StorageError,
+    JournalContent, StorageError,
     inspect::{self, SegmentFile},
+    inspect_journal,
 };
 use ottla_types::{Clock, METADATA_TOPIC};
 
@@ -126,6 +127,7 @@ fn config_errors(loaded: &LoadedConfig, mut errors: Vec<ConfigError>) -> Vec<Str
 fn check_segments(config: &BrokerConfig, findings: &mut Findings) -> usize {
     let mut logs = Vec::new();
     for dir in config.dirs.log_dirs.iter().map(Path::new) {
+        check_journal(dir, findings);
         let partitions = findings.ok_or_record(inspect::list_logs(dir)).unwrap_or_default();
         for partition in partitions.iter().filter(|partition| &*partition.topic != METADATA_TOPIC) {
             let path = dir.join(partition.to_string());
@@ -153,6 +155,23 @@ fn check_segments(config: &BrokerConfig, findings: &mut Findings) -> usize {
     }
     bar.finish_and_clear();
     logs.len()
+}
+
+/// Reports a journal whose records the segments may lack, because Kafka would not see them.
+fn check_journal(dir: &Path, findings: &mut Findings) {
+    let path = dir.display();
+    match findings.ok_or_record(inspect_journal(dir)) {
+        Some(JournalContent::Records) => findings.warnings.push(format!(
+            "The journal of {path} has acknowledged records, because Ottla is running or did not shut down \
+             cleanly. Kafka does not read the journal, so before you return to Kafka, start Ottla and stop it \
+             cleanly"
+        )),
+        Some(JournalContent::Corrupt) => findings.warnings.push(format!(
+            "The journal of {path} is corrupt, unless Ottla is running and has just changed it. After the next \
+             start, its partitions are resynced or wait for you. See \"A lost journal\" in docs/recovery.md"
+        )),
+        Some(JournalContent::Empty) | None => {}
+    }
 }
 
 /// Reads a log and adds any corruption to `errors`. Returns the index of the newest segment that contains a

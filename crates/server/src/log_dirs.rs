@@ -80,7 +80,10 @@ pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metr
 fn is_fatal(error: &StorageError) -> bool {
     matches!(
         error,
-        StorageError::Locked { .. } | StorageError::OtherFormat { .. } | StorageError::UnknownFamily { .. }
+        StorageError::Locked { .. }
+            | StorageError::OtherFormat { .. }
+            | StorageError::OtherJournalFormat { .. }
+            | StorageError::UnknownFamily { .. }
     ) || error.is_out_of_descriptors()
 }
 

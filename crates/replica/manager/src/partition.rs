@@ -367,11 +367,11 @@ impl Replica {
         }
     }
 
-    /// Asks the sync threads of the log directory to sync all records of the log.
+    /// Asks the sync threads of the log directory to make all records of the log durable.
     pub fn request_sync(&self) -> PendingAck {
         let location = self.location();
         let end = location.reader.log_end();
-        if location.reader.recovery_point() >= end {
+        if location.reader.durable_end() >= end {
             return PendingAck::DONE;
         }
         let pending = AckState::new(1);

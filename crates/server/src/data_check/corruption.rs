@@ -29,7 +29,7 @@ pub(super) enum SegmentTail {
 pub(super) fn special_files(config: &BrokerConfig) -> Vec<String> {
     let mut paths = Vec::new();
     for dir in config.dirs.log_dirs.iter().chain([&config.dirs.metadata_log_dir]).map(Path::new) {
-        paths.push(dir.join("meta.properties"));
+        paths.extend(["meta.properties", "ottla-journal"].map(|name| dir.join(name)));
         for log in inspect::list_logs(dir).unwrap_or_default() {
             let entries = fs::read_dir(dir.join(log.to_string())).into_iter().flatten().flatten();
             paths.extend(entries.map(|entry| entry.path()));

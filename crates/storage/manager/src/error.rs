@@ -84,6 +84,16 @@ pub enum StorageError {
         /// The format that this version reads.
         known: u32,
     },
+    /// The journal was written by a version of Ottla that uses a different format.
+    #[error("the journal {} has format {found}, but this version of Ottla reads only format {known}: {OTHER_VERSION}", path.display())]
+    OtherJournalFormat {
+        /// The file.
+        path: PathBuf,
+        /// Its format number.
+        found: u32,
+        /// The format that this version reads.
+        known: u32,
+    },
     /// The index store has a column family that only a newer version of Ottla can have created.
     #[error("the index store of log dir {} has the column family {family:?}, which this version of Ottla does not know: {OTHER_VERSION}", path.display())]
     UnknownFamily {

@@ -17,6 +17,7 @@
 //! - `recovery` loads logs at startup, also after a crash.
 //! - `compaction` replaces sealed segments with cleaned ones.
 //! - `log` appends to, reads and truncates one partition's log.
+//! - `journal` lets small appends to many logs share one disk write.
 //! - `cache` keeps the newest batches in memory, and limits read-ahead.
 //! - `segment` reads, writes and indexes segment files.
 //! - `store` wraps RocksDB.
@@ -30,6 +31,7 @@ mod config;
 mod disk;
 mod error;
 mod integrity;
+mod journal;
 mod log;
 mod log_dir;
 mod names;
@@ -51,6 +53,7 @@ pub use error::{Operation, ReadError, StorageError};
 pub use integrity::repair::RepairSource;
 pub use integrity::salvage::{ConfirmSalvage, SalvagePlan};
 pub use integrity::scrub::{ScrubPosition, ScrubStep};
+pub use journal::replay::{JournalContent, inspect_journal};
 pub use log::Log;
 pub use log::append::AppendInfo;
 pub use log::delete_segments::{DeletionStats, DetachedSegments};
@@ -60,7 +63,7 @@ pub use log::reader::slice::{LogSlice, SliceChunk};
 pub use log::reader::{LogReader, SegmentInfo, TimestampHit};
 pub use log::state::CorruptRange;
 pub use log_dir::stray::OldLog;
-pub use log_dir::{CheckpointReport, LogDir};
+pub use log_dir::{CheckpointReport, JournalWrite, LogDir};
 pub use recovery::loader::{CollectingLoader, LoadReport, Loader, PartitionLoader};
 pub use recovery::loss::MissingLog;
 pub use segment::inspect;

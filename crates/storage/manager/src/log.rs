@@ -7,6 +7,7 @@
 //! - `append` appends batches and rolls segments.
 //! - `reader` serves reads by offset and by timestamp.
 //! - `sync` flushes the log to the disk.
+//! - `journaling` makes small appends durable through the log directory's journal instead.
 //! - `truncate` removes batches from the end.
 //! - `delete_segments` removes the oldest segments, for example for retention.
 //! - `old_segment` removes the file of a deleted or replaced segment.
@@ -40,6 +41,7 @@ pub(crate) mod delete_segments;
 pub(crate) mod dir_state;
 pub(crate) mod epochs;
 mod high_watermarks;
+pub(crate) mod journaling;
 pub(crate) mod log_start;
 mod move_log_start;
 pub(crate) mod old_segment;
@@ -223,6 +225,7 @@ impl Log {
             return Ok(());
         }
         self.flush()?;
+        self.reader.close_journal()?;
         {
             let _checkpoint = shared.checkpointing.lock();
             // If the disk is too full for the producer snapshots, keep the old checkpoint, which is better

@@ -5,6 +5,7 @@
 //!
 //! - `logs` creates, renames and removes logs.
 //! - `checkpointing` writes the checkpoints of all changed logs, and Kafka's checkpoint files.
+//! - `group_commit` makes many logs durable with one write to the journal.
 //! - `reserve` reserves space, so that the store can still write on a full disk.
 //! - `stray` keeps segments in `-stray` directories if they may hold the only copy of their records.
 
@@ -28,6 +29,10 @@ use crate::{
         parallel::in_parallel, shared_sync::SharedSync, space::space, sync_failure::SyncFailureFlag,
     },
     error::StorageError,
+    journal::{
+        Journal,
+        replay::{Replay, StoredJournal},
+    },
     log::{
         dir_state::{self, CleanedFile},
         reader::{LogReader, SharedDir},
@@ -47,9 +52,10 @@ use crate::{
     },
 };
 
-pub use self::checkpointing::CheckpointReport;
+pub use self::{checkpointing::CheckpointReport, group_commit::JournalWrite};
 
 mod checkpointing;
+mod group_commit;
 mod logs;
 mod reserve;
 pub(crate) mod stray;
@@ -62,7 +68,8 @@ pub struct LogDir {
 }
 
 impl LogDir {
-    /// Opens a formatted directory and locks it against other processes of Ottla and Kafka.
+    /// Opens a formatted directory and locks it against other processes of Ottla and Kafka. Replays its
+    /// journal.
     ///
     /// # Errors
     /// [`StorageError::NotFormatted`], [`StorageError::Locked`], an error of
@@ -77,13 +84,25 @@ impl LogDir {
             MetaProperties::read(&path)?.ok_or_else(|| StorageError::NotFormatted { path: path.clone() })?;
         let lock = clean_shutdown::lock(&path)?;
         format::check_format(&path)?;
+        let journal = StoredJournal::read(&path)?;
         reserve::free(&path)?;
         let store = corruption::open_or_replace(&path, clock.wall().0)?;
         let StartupState { last_shutdown, broker_epoch } = clean_shutdown::begin(&path, &store)?;
         format::write_if_missing(&path);
         let losses = loss::read_all(&store)?;
         let kafka_checkpoints = dir_state::read_kafka_checkpoints(&path)?;
+        let files = FileCache::new(options.max_open_files);
+        let sync_failure = SyncFailureFlag::new(lock, last_shutdown == LastShutdown::KafkaUncleanOrUnknown);
+        let was_clean = last_shutdown.was_clean();
+        let replay = Replay {
+            dir: &path,
+            was_clean,
+            store: &store,
+            sync_failure: &sync_failure,
+            threads: files.max_threads(),
+        };
         let shared = SharedDir {
+            journal: Journal::new(&path, journal.replay(&replay)?),
             cleaned_file: Mutex::new(CleanedFile {
                 names: kafka_checkpoints.cleaned.keys().cloned().collect(),
                 outdated: false,
@@ -96,7 +115,7 @@ impl LogDir {
             clock,
             flushes: options.flushes,
             verify_interval: options.verify_interval,
-            files: FileCache::new(options.max_open_files),
+            files,
             tail_cache: TailCache::new(options.tail_bytes),
             read_ahead: options.read_ahead,
             write_behind: WriteBehind::default(),
@@ -116,7 +135,7 @@ impl LogDir {
             dir_sync: SharedSync::default(),
             truncation_sync: SharedSync::default(),
             high_watermarks_file: dir_state::HighWatermarksFile::default(),
-            sync_failure: SyncFailureFlag::new(lock, last_shutdown == LastShutdown::KafkaUncleanOrUnknown),
+            sync_failure,
         };
         let dir = Self { shared: Arc::new(shared) };
         dir.reserve_for_shutdown();
@@ -171,7 +190,7 @@ impl LogDir {
     /// True if the last broker that used the directory, Ottla or Kafka, shut down cleanly.
     #[must_use]
     pub fn was_clean(&self) -> bool {
-        matches!(self.shared.last_shutdown, LastShutdown::Clean | LastShutdown::KafkaClean)
+        self.shared.last_shutdown.was_clean()
     }
 
     /// Returns the broker epoch from the last clean shutdown (KIP-966), or `None` if the last run did not end
@@ -333,6 +352,8 @@ impl LogDir {
     pub fn close(self, broker_epoch: i64) -> Result<(), StorageError> {
         self.free_reserves_for_shutdown()?;
         self.sync_logs()?;
+        self.checkpoint_journal(self.max_threads(), &|| false)?;
+        self.shared.journal.close();
         self.open_logs().iter().for_each(LogReader::mark_dirty);
         self.checkpoint()?;
         self.write_kafka_checkpoints()?;

@@ -13,6 +13,11 @@ pub(crate) fn corrupt_store(wall: i64) -> String {
     format!("{STORE}.damaged-{wall}-stray")
 }
 
+/// The write-ahead journal of a log directory. Kafka ignores plain files there.
+pub(crate) const JOURNAL: &str = "ottla-journal";
+/// The file in a log's directory that says which entries of the journal belong to the log.
+pub(crate) const JOURNAL_KEY: &str = "ottla-journal.key";
+
 pub(crate) const LOCK: &str = ".lock";
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
@@ -107,6 +112,9 @@ pub(crate) fn kafka_snapshot(offset: Offset) -> String {
 
 /// Key of the entry about the log directory itself, which records whether it was shut down cleanly.
 pub(crate) const DIR_KEY: &[u8] = b"d";
+
+/// Key of the copy of the journal's header.
+pub(crate) const JOURNAL_HEADER_KEY: &[u8] = b"j";
 
 /// Key of the scrub's progress.
 pub(crate) const SCRUB_KEY: &[u8] = b"r";

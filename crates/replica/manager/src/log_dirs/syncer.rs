@@ -1,8 +1,8 @@
-//! Threads that sync the logs of a log directory before writes are acknowledged.
+//! Threads that make records durable before they are acknowledged.
 //!
-//! Syncs are batched like a group commit: all requests that arrive while their log is being synced share the
-//! next sync of that log. Different logs are synced concurrently, and the slower the disk is, the more
-//! threads are used (ADR 0051).
+//! This is a group commit: all logs that wait at the same time share one write to the log directory's journal
+//! (ADR 0084). A log that cannot use the journal, for example because it has much new data, syncs its segments
+//! on another thread, so that it does not delay the others.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -13,57 +13,114 @@ use std::{
 
 use ottla_service::Thread;
 use ottla_storage::{LogDir, LogReader, StorageError};
-use ottla_types::{Clock, ErrorCode, Offset};
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use ottla_types::{ErrorCode, Offset};
+use parking_lot::{Condvar, Mutex};
 
 use super::slow_calls::{DiskCall, SlowCalls};
 use crate::purgatory::pending_ack::AckState;
 
-/// Number of threads that each log directory starts with.
-const MIN_THREADS: usize = 4;
+/// A record that arrives during a write to the journal would have to wait for that write and for its own, so
+/// on a slow disk, up to this many writes overlap.
+const MAX_JOURNAL_WRITES: u128 = 4;
 
-/// One concurrent sync is allowed for each multiple of this time that a sync takes, so additional threads
-/// never cause more than 8,000 syncs per second. On a fast disk, they would only make each sync smaller and
-/// waste CPU time.
-const TIME_PER_THREAD: Duration = Duration::from_micros(125);
+/// One concurrent write is allowed for each multiple of this time that a write takes, so overlapping never
+/// causes more than 2,000 writes per second. On a fast disk, it would only waste CPU time on smaller writes.
+const TIME_PER_JOURNAL_WRITE: Duration = Duration::from_micros(500);
 
 /// An acknowledgement that waits for the disk.
-struct SyncWaiter {
+struct Waiter {
+    /// Counts the waiters in the order of their arrival.
+    ticket: u64,
     up_to: Offset,
     pending: Arc<AckState>,
 }
 
 #[derive(Default)]
+struct LogWaiters {
+    waiters: VecDeque<Waiter>,
+    /// True while the log is in one of the two queues, or its segments are being synced.
+    is_scheduled: bool,
+}
+
+/// Work for one thread, which serves the waiters that arrived before it began.
+enum Job {
+    WriteJournal(Vec<Arc<LogReader>>),
+    SyncSegments(Arc<LogReader>),
+}
+
+#[derive(Default)]
 struct Queue {
-    /// Logs that need a sync and that no thread has taken yet.
-    due: VecDeque<Arc<LogReader>>,
-    /// The waiters of each log that is due or being synced, by the address of the log.
-    waiters: HashMap<usize, Vec<SyncWaiter>>,
-    /// The waiters whose sync is running, by the address of the log.
-    running_waiters: HashMap<usize, Arc<[SyncWaiter]>>,
+    /// The logs that have waiters, by their addresses.
+    logs: HashMap<usize, LogWaiters>,
+    for_journal: Vec<Arc<LogReader>>,
+    for_segments: VecDeque<Arc<LogReader>>,
+    next_ticket: u64,
+    /// The numbers of running jobs of each kind.
+    journal_writes: usize,
+    segment_syncs: usize,
+    last_journal_write: Duration,
     threads: Vec<Thread>,
-    /// Number of threads that are waiting and have not been notified yet.
-    idle: usize,
-    /// Duration of the last sync.
-    last_sync: Duration,
     stopped: bool,
 }
 
 impl Queue {
-    /// Returns the number of threads that sync a log, or are about to take one.
-    fn busy(&self) -> usize {
-        self.threads.len().saturating_sub(self.idle)
+    fn can_write_journal(&self) -> bool {
+        !self.for_journal.is_empty() && self.journal_writes < concurrent_writes(self.last_journal_write)
+    }
+
+    fn can_sync_segments(&self, max_syncs: usize) -> bool {
+        !self.for_segments.is_empty() && self.segment_syncs < max_syncs
+    }
+
+    fn take_job(&mut self, max_syncs: usize) -> Option<Job> {
+        if self.can_write_journal() {
+            self.journal_writes += 1;
+            let logs = std::mem::take(&mut self.for_journal);
+            logs.iter().for_each(|log| self.unschedule(log));
+            return Some(Job::WriteJournal(logs));
+        }
+        let log = self.can_sync_segments(max_syncs).then(|| self.for_segments.pop_front()).flatten()?;
+        self.segment_syncs += 1;
+        Some(Job::SyncSegments(log))
+    }
+
+    /// Marks a log as scheduled. Returns false if it already is, or has no waiters.
+    fn schedule(&mut self, log: &Arc<LogReader>) -> bool {
+        self.logs.get_mut(&address(log)).is_some_and(|log| !std::mem::replace(&mut log.is_scheduled, true))
+    }
+
+    fn unschedule(&mut self, log: &Arc<LogReader>) {
+        self.update(log, |log| log.is_scheduled = false);
+    }
+
+    /// Moves the waiters to `served` that arrived before `ticket`, or whose records are durable anyway. The
+    /// offsets alone would not do, because the log may have been truncated.
+    fn take_served(&mut self, log: &Arc<LogReader>, ticket: u64, served: &mut Vec<Waiter>) {
+        let durable_end = log.durable_end();
+        self.update(log, |LogWaiters { waiters, .. }| {
+            let is_served = |waiter: &&Waiter| waiter.ticket < ticket || waiter.up_to <= durable_end;
+            let count = waiters.iter().take_while(is_served).count();
+            served.extend(waiters.drain(..count));
+        });
+    }
+
+    /// Changes the entry of a log, and removes it if it is no longer needed.
+    fn update(&mut self, log: &Arc<LogReader>, change: impl FnOnce(&mut LogWaiters)) {
+        let Some(entry) = self.logs.get_mut(&address(log)) else { return };
+        change(entry);
+        if entry.waiters.is_empty() && !entry.is_scheduled {
+            self.logs.remove(&address(log));
+        }
     }
 }
 
 struct SyncState {
     name: String,
-    clock: Arc<dyn Clock>,
-    max_threads: usize,
+    dir: LogDir,
     on_failure: Box<dyn Fn(&StorageError) + Send + Sync>,
     slow: Arc<SlowCalls>,
     queue: Mutex<Queue>,
-    arrived: Condvar,
+    has_work: Condvar,
 }
 
 /// The sync threads of a log directory and their queue. The queue needs no limit of its own, because the
@@ -73,7 +130,7 @@ pub(crate) struct Syncer {
 }
 
 impl Syncer {
-    /// Starts the threads of a log directory. They call `on_failure` if a sync fails.
+    /// Starts the first thread of a log directory. The threads call `on_failure` if a sync fails.
     pub(crate) fn start(
         name: &str,
         dir: &LogDir,
@@ -82,38 +139,32 @@ impl Syncer {
     ) -> io::Result<Self> {
         let shared = Arc::new(SyncState {
             name: name.to_owned(),
-            clock: Arc::clone(dir.clock()),
-            max_threads: dir.max_threads(),
+            dir: dir.clone(),
             slow,
             on_failure: Box::new(on_failure),
             queue: Mutex::default(),
-            arrived: Condvar::new(),
+            has_work: Condvar::new(),
         });
-        let syncer = Self { shared };
-        for _ in 0..MIN_THREADS {
-            syncer.shared.add_thread(&mut syncer.shared.queue.lock())?;
-        }
-        Ok(syncer)
+        shared.add_thread(&mut shared.queue.lock())?;
+        Ok(Self { shared })
     }
 
-    /// Completes a step of `pending` once all records before `up_to` are synced.
+    /// Completes a step of `pending` once all records before `up_to` are durable.
     pub(crate) fn sync(&self, log: Arc<LogReader>, up_to: Offset, pending: Arc<AckState>) {
         let mut queue = self.shared.queue.lock();
         if queue.stopped {
             return pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        let waiter = SyncWaiter { up_to, pending };
-        // The log is already due or being synced, so it must not be queued a second time.
-        if let Some(waiters) = queue.waiters.get_mut(&address(&log)) {
-            return waiters.push(waiter);
-        }
-        queue.waiters.insert(address(&log), vec![waiter]);
-        queue.due.push_back(log);
-        // A busy thread checks the queue before it sleeps, and needs no notification.
-        if queue.idle > 0 && queue.busy() < self.shared.allowed_threads(&queue) {
-            queue.idle -= 1;
-            drop(queue);
-            self.shared.arrived.notify_one();
+        let waiter = Waiter { ticket: queue.next_ticket, up_to, pending };
+        queue.next_ticket += 1;
+        queue.logs.entry(address(&log)).or_default().waiters.push_back(waiter);
+        if queue.schedule(&log) {
+            queue.for_journal.push(log);
+            // Otherwise a thread is already on its way, or takes the log when its write has ended.
+            if queue.for_journal.len() == 1 && queue.can_write_journal() {
+                drop(queue);
+                self.shared.has_work.notify_one();
+            }
         }
     }
 
@@ -121,9 +172,8 @@ impl Syncer {
     /// itself is not canceled.
     pub(crate) fn fail_waiting(&self, log: &Arc<LogReader>) {
         let queue = self.shared.queue.lock();
-        let taken = queue.running_waiters.get(&address(log)).into_iter().flat_map(|waiters| waiters.iter());
-        let queued = queue.waiters.get(&address(log)).into_iter().flatten();
-        taken.chain(queued).for_each(|waiter| waiter.pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR));
+        let waiters = queue.logs.get(&address(log)).into_iter().flat_map(|log| &log.waiters);
+        waiters.for_each(|waiter| waiter.pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR));
     }
 
     /// Completes the queued syncs, then ends the threads.
@@ -133,7 +183,7 @@ impl Syncer {
             queue.stopped = true;
             std::mem::take(&mut queue.threads)
         };
-        self.shared.arrived.notify_all();
+        self.shared.has_work.notify_all();
         threads.into_iter().for_each(Thread::join);
     }
 }
@@ -151,98 +201,101 @@ impl SyncState {
         Ok(())
     }
 
-    fn allowed_threads(&self, queue: &Queue) -> usize {
-        threads_for(queue.last_sync, self.max_threads)
-    }
-
-    /// The loop of a sync thread. A log that has received new waiters during its sync is queued again.
     fn work(self: &Arc<Self>) {
-        let mut next = self.take_next_log(&mut self.queue.lock());
-        while let Some((log, waiters)) = next {
-            let took = self.sync_and_notify(&log, &waiters);
-            let mut queue = self.queue.lock();
-            queue.running_waiters.remove(&address(&log));
-            queue.last_sync = took.unwrap_or(queue.last_sync);
-            if queue.waiters.get(&address(&log)).is_some_and(|waiters| !waiters.is_empty()) {
-                queue.due.push_back(log);
-            } else {
-                queue.waiters.remove(&address(&log));
-                // An idle thread must not hold on to a log, because that would keep the log directory locked.
-                drop(log);
+        while let Some((job, ticket)) = self.next_job() {
+            match job {
+                Job::WriteJournal(logs) => self.write_journal(logs, ticket),
+                Job::SyncSegments(log) => self.sync_segments(log, ticket),
             }
-            next = self.take_next_log(&mut queue);
         }
     }
 
-    /// Syncs a log and notifies its waiters. Returns the duration of the sync. `None` if an earlier sync has
-    /// covered the records.
-    fn sync_and_notify(&self, log: &Arc<LogReader>, waiters: &[SyncWaiter]) -> Option<Duration> {
-        let is_due = waiters.iter().any(|waiter| waiter.up_to > log.recovery_point());
-        let started = self.clock.monotonic();
-        let is_synced = !is_due || log.sync_up_to(log.log_end()).inspect_err(&self.on_failure).is_ok();
-        let took = self.clock.monotonic().saturating_sub(started);
-        if is_due {
-            log.background().record_sync(took);
-            self.slow.add(DiskCall::Sync, took);
+    /// Waits for a job, and returns it with the first ticket that it need not serve. Returns `None` once the
+    /// syncer is stopped and this thread is not needed.
+    fn next_job(self: &Arc<Self>) -> Option<(Job, u64)> {
+        let max_syncs = self.dir.max_threads().max(1);
+        let mut queue = self.queue.lock();
+        loop {
+            if let Some(job) = queue.take_job(max_syncs) {
+                // Keep a thread ready for the next job, so that no Tokio worker spends time on starting one.
+                // If it cannot be started, that job merely waits longer.
+                if !queue.stopped && queue.threads.len() == queue.journal_writes + queue.segment_syncs {
+                    let _ = self.add_thread(&mut queue);
+                } else if queue.can_sync_segments(max_syncs) {
+                    self.has_work.notify_one();
+                }
+                return Some((job, queue.next_ticket));
+            }
+            if queue.stopped {
+                return None;
+            }
+            self.has_work.wait(&mut queue);
         }
-        for SyncWaiter { pending, .. } in waiters {
+    }
+
+    fn write_journal(&self, logs: Vec<Arc<LogReader>>, ticket: u64) {
+        let write = self.dir.write_journal(logs, &|bypassed| self.schedule_segment_syncs(bypassed));
+        let mut served = Vec::new();
+        {
+            let mut queue = self.queue.lock();
+            queue.journal_writes -= 1;
+            queue.last_journal_write = write.took.unwrap_or(queue.last_journal_write);
+            write.durable.iter().for_each(|log| queue.take_served(log, ticket, &mut served));
+        }
+        served.iter().for_each(|waiter| waiter.pending.complete_step());
+        write.took.inspect(|took| self.record_wait(*took));
+    }
+
+    fn schedule_segment_syncs(&self, mut logs: Vec<Arc<LogReader>>) {
+        if !logs.is_empty() {
+            let mut queue = self.queue.lock();
+            logs.retain(|log| queue.schedule(log));
+            queue.for_segments.extend(logs);
+            self.has_work.notify_one();
+        }
+    }
+
+    fn sync_segments(&self, log: Arc<LogReader>, ticket: u64) {
+        let end = log.log_end();
+        let is_due = log.recovery_point() < end;
+        let suits_journal = log.suits_journal();
+        let started = self.dir.clock().monotonic();
+        let is_synced = log.sync_up_to(end).inspect_err(&self.on_failure).is_ok();
+        if is_due {
+            self.record_wait(self.dir.clock().monotonic().saturating_sub(started));
+        }
+        let mut served = Vec::new();
+        self.queue.lock().take_served(&log, ticket, &mut served);
+        for Waiter { pending, .. } in served {
             if is_synced {
                 pending.complete_step()
             } else {
                 pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR)
             }
         }
-        is_due.then_some(took)
-    }
-
-    /// Waits for a log that is due, and takes its waiters. Returns `None` once the syncer is stopped and the
-    /// queue is empty.
-    fn take_next_log(
-        self: &Arc<Self>,
-        queue: &mut MutexGuard<'_, Queue>,
-    ) -> Option<(Arc<LogReader>, Arc<[SyncWaiter]>)> {
-        loop {
-            if queue.busy() <= self.allowed_threads(queue)
-                && let Some(log) = queue.due.pop_front()
-            {
-                self.wake_or_add_thread(queue);
-                let waiters = queue.waiters.get_mut(&address(&log)).map(std::mem::take);
-                let waiters = Arc::from(waiters.unwrap_or_default());
-                queue.running_waiters.insert(address(&log), Arc::clone(&waiters));
-                return Some((log, waiters));
-            }
-            if queue.stopped {
-                return None;
-            }
-            queue.idle += 1;
-            self.arrived.wait(queue);
+        if is_synced && suits_journal {
+            log.join_journal();
+        }
+        let mut queue = self.queue.lock();
+        queue.segment_syncs -= 1;
+        queue.unschedule(&log);
+        if queue.schedule(&log) {
+            queue.for_journal.push(log);
         }
     }
 
-    /// Wakes or starts one more thread if logs are still waiting. That thread then does the same.
-    ///
-    /// Only sync threads call this, so that a Tokio worker never spends time on starting a thread.
-    fn wake_or_add_thread(self: &Arc<Self>, queue: &mut Queue) {
-        if queue.due.is_empty() || queue.stopped || queue.busy() >= self.allowed_threads(queue) {
-            return;
-        }
-        if queue.idle > 0 {
-            queue.idle -= 1;
-            self.arrived.notify_one();
-        } else {
-            // If the thread cannot be started, the logs merely wait longer.
-            let _ = self.add_thread(queue);
-        }
+    fn record_wait(&self, took: Duration) {
+        self.dir.background().record_sync(took);
+        self.slow.add(DiskCall::Sync, took);
     }
 }
 
-/// Returns how many logs may be synced at the same time, if the last sync took `last_sync`.
-fn threads_for(last_sync: Duration, max_threads: usize) -> usize {
-    let wanted = usize::try_from(last_sync.as_micros() / TIME_PER_THREAD.as_micros()).unwrap_or(usize::MAX);
-    wanted.min(max_threads).max(MIN_THREADS)
+/// Returns how many writes to the journal may overlap, if the last one took `last_write`.
+fn concurrent_writes(last_write: Duration) -> usize {
+    (last_write.as_micros() / TIME_PER_JOURNAL_WRITE.as_micros()).clamp(1, MAX_JOURNAL_WRITES) as usize
 }
 
-/// Identifies a log while it is in the queue.
+/// Identifies a log while it has waiters.
 fn address(log: &Arc<LogReader>) -> usize {
     Arc::as_ptr(log).addr()
 }
@@ -252,9 +305,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn allows_more_threads_when_syncs_are_slow() {
-        let threads = |micros| threads_for(Duration::from_micros(micros), 64);
-        assert_eq!([0, 400, 2_000, 8_000, 9_000_000].map(threads), [4, 4, 16, 64, 64]);
-        assert_eq!(threads_for(Duration::from_secs(1), 1), MIN_THREADS);
+    fn overlaps_writes_only_when_they_are_slow() {
+        let writes = |micros| concurrent_writes(Duration::from_micros(micros));
+        assert_eq!([0, 900, 1_000, 2_300, 9_000_000].map(writes), [1, 1, 2, 4, 4]);
     }
 }

@@ -4,11 +4,13 @@
 //! verify all records beyond it, and only before that point can lost data be told apart from the normal
 //! effects of a power failure.
 //!
-//! Between its passes over the logs, the thread starts the kernel's writeback of appended bytes.
+//! Each pass also syncs the logs that have records in the journal, which frees its space. The same happens
+//! early when the journal is half full. In between, the thread starts the kernel's writeback of appended bytes.
 
 use std::{io, sync::Arc, time::Duration};
 
 use ottla_storage::in_parallel;
+use ottla_types::millis;
 
 use crate::{log_dirs::Dir, registry::ReplicaRegistry};
 
@@ -34,23 +36,35 @@ pub(crate) fn start(dir: &Arc<Dir>, registry: Arc<ReplicaRegistry>) -> io::Resul
     let config = registry.config();
     let share = config.memory.total.bytes / UNWRITTEN_DIVISOR / config.dirs.log_dirs.len().max(1);
     dir.storage.write_behind().enable(Arc::clone(&alarm), share.min(MAX_UNWRITTEN));
+    dir.storage.set_journal_alarm(Arc::clone(&alarm));
+    // A checkpoint of the logs should cover nearly all acknowledged records, so that their loss is noticed.
+    let interval = INTERVAL.min(millis(config.dirs.log_flush_offset_checkpoint_interval_ms.max(1)));
     let clock = Arc::clone(&registry.clock);
     drop(config);
     dir.threads.flusher.start(&format!("log-flusher-{}", dir.number), move || {
-        let mut due = clock.monotonic() + INTERVAL;
+        let mut due = clock.monotonic() + interval;
         while alarm.sleep(due.saturating_sub(clock.monotonic())) {
             thread_dir.storage.write_behind().start_due();
             if due <= clock.monotonic() {
                 thread_dir.storage.write_behind().start_all();
                 flush(&thread_dir, &registry, &|| alarm.is_stopped());
-                due = clock.monotonic() + INTERVAL;
+                due = clock.monotonic() + interval;
+            } else if thread_dir.storage.journal_needs_checkpoint() {
+                checkpoint_journal(&thread_dir, &|| alarm.is_stopped());
             }
         }
     })
 }
 
+fn checkpoint_journal(dir: &Dir, is_stopped: &(dyn Fn() -> bool + Sync)) {
+    if !dir.is_offline() {
+        dir.fail_on_error(dir.storage.checkpoint_journal(THREADS.min(dir.storage.max_threads()), is_stopped));
+    }
+}
+
 /// Syncs the logs that are due, until `is_stopped` returns true.
 pub(crate) fn flush(dir: &Dir, registry: &ReplicaRegistry, is_stopped: &(dyn Fn() -> bool + Sync)) {
+    checkpoint_journal(dir, is_stopped);
     let mut due = Vec::new();
     registry.each_in(dir, |replica| {
         if replica.location().reader.is_sync_due(MIN_BYTES) {

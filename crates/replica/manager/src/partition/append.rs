@@ -401,7 +401,7 @@ impl Replica {
     /// Returns a [`PendingAck`] that is ready when the readable records before `end` are as durable as with
     /// acks=all. If that requires a sync on this broker, consumers can read the records earlier.
     pub fn durable_before(&self, end: Offset) -> PendingAck {
-        if self.location().reader.recovery_point() >= end {
+        if self.location().reader.durable_end() >= end {
             return PendingAck::DONE;
         }
         let pending_ack =
@@ -419,7 +419,7 @@ impl Replica {
             AcksAllFsync::Always => true,
             AcksAllFsync::Never => false,
         };
-        let must_sync = must_sync && location.reader.recovery_point() < end;
+        let must_sync = must_sync && location.reader.durable_end() < end;
         // The acknowledgement waits for up to two steps: replication and the local sync.
         let steps = u8::from(!replicated) + u8::from(must_sync);
         if steps == 0 {

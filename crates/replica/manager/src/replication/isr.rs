@@ -115,7 +115,7 @@ impl AlterPartitionManager {
         let replica = self.replica_or_postpone(id)?;
         let (proposal, awaited_sync) = replica
             .with(|state| Some((state.partition.pending_isr()?.clone(), state.partition.awaited_sync())))?;
-        if awaited_sync.is_none_or(|end| end <= replica.location().reader.recovery_point()) {
+        if awaited_sync.is_none_or(|end| end <= replica.location().reader.durable_end()) {
             return Some(proposal);
         }
         let pending_ack = replica.request_sync();

@@ -6,19 +6,16 @@
 
 use std::{
     fs::File,
-    io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering},
 };
 
-use rustix::{
-    fs::{OFlags, fcntl_getfl, fcntl_setfl},
-    io::Errno,
-};
+use rustix::io::Errno;
 
 use crate::{
     compaction::transfers::IoThrottle,
+    disk::direct_io::set_direct,
     error::{Operation, StorageError},
     log::reader::SharedDir,
     segment::write::PAGE,
@@ -169,10 +166,4 @@ impl BlockWriter {
 /// Returns the size of the next write: a multiple of the page size.
 fn next_write_size(throttle: &impl IoThrottle) -> usize {
     throttle.next_bytes().clamp(PAGE_BYTES, STEP) / PAGE_BYTES * PAGE_BYTES
-}
-
-fn set_direct(file: &File, direct: bool) -> io::Result<()> {
-    let mut flags = fcntl_getfl(file)?;
-    flags.set(OFlags::DIRECT, direct);
-    Ok(fcntl_setfl(file, flags)?)
 }

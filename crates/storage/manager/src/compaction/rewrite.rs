@@ -153,6 +153,7 @@ impl SegmentRewrite {
         let path = self.writer.path();
         sync_all(self.writer.file(), path)?;
         let reader = Arc::clone(&self.reader);
+        reader.leave_journal()?;
         let shared = Arc::clone(&reader.shared);
         let locks = (shared.checkpointing.lock(), reader.syncing.lock());
         let is_unchanged = {

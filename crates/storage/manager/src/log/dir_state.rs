@@ -8,6 +8,7 @@
 //!   not scan them. If a log lacks records that it had synced, the store also has an entry for that *loss*.
 //! - The caches and throttles that share the disk and the memory among the logs: open files, the newest
 //!   batches (`tail`), read-ahead, write-back and background I/O.
+//! - The write-ahead journal.
 //! - The list of logs, and the state of Kafka's checkpoint files, each of which covers all logs of the
 //!   directory.
 //!
@@ -35,6 +36,7 @@ use crate::{
         shared_sync::SharedSync, space::check_free_space, sync_failure::SyncFailureFlag, text,
     },
     error::StorageError,
+    journal::Journal,
     names,
     segment::{file_cache::FileCache, index::Index, write_behind::WriteBehind},
     store::{Changes, Family, Store, clean_shutdown::LastShutdown},
@@ -65,6 +67,7 @@ pub(crate) struct DirState<L> {
     pub(crate) read_ahead: Arc<ReadAheadBudget>,
     pub(crate) background: BackgroundThrottle,
     pub(crate) write_behind: WriteBehind,
+    pub(crate) journal: Journal<L>,
     /// True while reads of whole segments use `RWF_DONTCACHE`. Set to false if the kernel does not support
     /// the flag.
     pub(crate) use_dontcache: AtomicBool,

@@ -53,6 +53,8 @@ pub struct LogReader {
     pub(crate) syncing: Mutex<()>,
     /// Held while `leader-epoch-checkpoint` is written.
     pub(crate) writing_epochs: Mutex<()>,
+    /// True if the log may have written a key file for the journal. Changes only under the `syncing` lock.
+    pub(crate) has_key_file: AtomicBool,
     dirty: AtomicBool,
     removed: AtomicBool,
     pub(crate) high_watermark: AtomicI64,
@@ -106,6 +108,7 @@ impl LogReader {
             state,
             syncing: Mutex::new(()),
             writing_epochs: Mutex::new(()),
+            has_key_file: AtomicBool::new(false),
             dirty: AtomicBool::new(false),
             removed: AtomicBool::new(false),
             high_watermark: AtomicI64::new(-1),
@@ -148,7 +151,7 @@ impl LogReader {
         self.state.read().log_end
     }
 
-    /// Returns the recovery point: all batches before it are synced.
+    /// Returns the recovery point: all batches before it are synced in their segments.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         self.state.read().recovery_point

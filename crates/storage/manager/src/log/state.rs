@@ -14,7 +14,7 @@ use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
-use ottla_storage_core::{EpochEnd, LeaderEpochs};
+use ottla_storage_core::{EpochEnd, LeaderEpochs, journal::LogKey};
 use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{
@@ -184,6 +184,19 @@ pub(crate) struct StoredIndexPrefix {
     pub(crate) generation: u32,
 }
 
+/// The point in a segment up to which its bytes are synced or have been passed to the journal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct JournalCursor {
+    /// Base offset of the segment that was active at the last sync.
+    pub(crate) segment: Offset,
+    /// Position in that segment at which the next entry begins.
+    pub(crate) position: u64,
+    /// The key of the entries, once the log has joined the journal for this segment.
+    pub(crate) key: Option<LogKey>,
+    /// The journal has committed the records before this offset.
+    pub(crate) durable_end: Offset,
+}
+
 /// State of one log. Readers see it under a lock; only the owner changes it.
 #[derive(Debug)]
 pub(crate) struct LogState {
@@ -205,6 +218,8 @@ pub(crate) struct LogState {
     pub(crate) recovery_point: Offset,
     /// Approximate size of the batches after the recovery point.
     pub(crate) unsynced_bytes: u64,
+    /// `None` until the first sync, and again after a truncation.
+    pub(crate) journal: Option<JournalCursor>,
     /// True if new or removed directory entries may not be synced.
     pub(crate) dir_unsynced: bool,
     /// Counts removals and replacements of files. Readers that use files without the lock read again if the
@@ -254,6 +269,7 @@ impl LogState {
             epochs_changed: false,
             recovery_point: offset,
             unsynced_bytes: 0,
+            journal: None,
             dir_unsynced: true,
             file_generation: 0,
             end_truncations: 0,
@@ -279,6 +295,14 @@ impl LogState {
     pub(crate) fn end_of_files(&self) -> EpochEnd {
         let epoch = LeaderEpochs::new(self.epochs.iter().copied()).epoch_of(self.log_end - 1).unwrap_or(-1);
         self.closed.as_ref().map_or(EpochEnd { epoch, end_offset: self.log_end }, |closed| closed.end)
+    }
+
+    /// Records that a sync has covered the first `size` bytes of `segment`, and all earlier segments.
+    pub(crate) fn advance_journal_cursor(&mut self, segment: Offset, size: u64) {
+        match &mut self.journal {
+            Some(cursor) if cursor.segment == segment => cursor.position = cursor.position.max(size),
+            cursor => *cursor = Some(JournalCursor { segment, position: size, key: None, durable_end: 0 }),
+        }
     }
 
     pub(crate) fn size(&self) -> u64 {

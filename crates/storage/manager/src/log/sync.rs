@@ -3,15 +3,48 @@
 use std::{fs::File, sync::Arc};
 
 use ottla_types::Offset;
+use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
 use crate::{
     disk::text,
     error::{Operation, StorageError},
-    log::reader::LogReader,
+    log::{
+        reader::LogReader,
+        state::{LogState, ProducerSnapshots},
+    },
     names,
     segment::file_cache::SegmentHandle,
 };
+
+/// The end of a log when a sync begins, which is synced once that sync has succeeded.
+struct SyncedEnd {
+    offset: Offset,
+    /// The base offset and the size of the active segment.
+    segment: Offset,
+    segment_size: u64,
+    unsynced_bytes: u64,
+    snapshots: ProducerSnapshots,
+}
+
+impl SyncedEnd {
+    fn of(state: &LogState) -> Self {
+        Self {
+            offset: state.log_end,
+            segment: state.active().base,
+            segment_size: state.active().size,
+            unsynced_bytes: state.unsynced_bytes,
+            snapshots: state.snapshots.clone(),
+        }
+    }
+
+    fn apply(self, state: &mut LogState) {
+        state.recovery_point = state.recovery_point.max(self.offset);
+        state.unsynced_bytes = state.unsynced_bytes.saturating_sub(self.unsynced_bytes);
+        state.snapshots.keep_synced(self.snapshots);
+        state.advance_journal_cursor(self.segment, self.segment_size);
+    }
+}
 
 impl LogReader {
     /// Syncs all batches before `offset`. Returns the new recovery point: the log end at the time of the
@@ -29,8 +62,16 @@ impl LogReader {
                 return Ok(state.recovery_point);
             }
         }
-        let _one_at_a_time = self.syncing.lock();
-        let (handles, end, sync_dir_entries, bytes, snapshots) = {
+        self.sync_locked(&self.syncing.lock(), offset)
+    }
+
+    /// Same as [`sync_up_to`](Self::sync_up_to), for a caller that holds the `syncing` lock.
+    pub(super) fn sync_locked(
+        self: &Arc<Self>,
+        _syncing: &MutexGuard<'_, ()>,
+        offset: Offset,
+    ) -> Result<Offset, StorageError> {
+        let (handles, synced_end, sync_dir_entries) = {
             let mut state = self.state.write();
             if state.write_failed {
                 return Err(StorageError::EarlierWriteFailed { path: self.path() });
@@ -44,8 +85,7 @@ impl LogReader {
                 .filter(|segment| segment.size > 0)
                 .map(|segment| Arc::clone(&segment.handle))
                 .collect();
-            let sync_dir_entries = std::mem::take(&mut state.dir_unsynced);
-            (handles, state.log_end, sync_dir_entries, state.unsynced_bytes, state.snapshots.clone())
+            (handles, SyncedEnd::of(&state), std::mem::take(&mut state.dir_unsynced))
         };
         let files: Result<Vec<_>, StorageError> = handles
             .iter()
@@ -64,9 +104,7 @@ impl LogReader {
         let mut state = self.state.write();
         match synced {
             Ok(()) => {
-                state.recovery_point = state.recovery_point.max(end);
-                state.unsynced_bytes = state.unsynced_bytes.saturating_sub(bytes);
-                state.snapshots.keep_synced(snapshots);
+                synced_end.apply(&mut state);
                 let recovery_point = state.recovery_point;
                 drop(state);
                 self.mark_dirty();

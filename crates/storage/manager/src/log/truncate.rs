@@ -53,6 +53,7 @@ impl Log {
             self.forget_epochs_from(offset);
             return Ok(());
         }
+        self.reader.leave_journal()?;
         self.lower_high_watermark(offset)?;
         let shared = Arc::clone(&self.reader.shared);
         let checkpointing = shared.checkpointing.lock();
@@ -129,6 +130,7 @@ impl Log {
     pub(crate) fn truncate_fully(&mut self, start: &LogStart) -> Result<(), StorageError> {
         self.check_writable()?;
         let offset = start.offset;
+        self.reader.leave_journal()?;
         self.lower_high_watermark(offset)?;
         let shared = Arc::clone(&self.reader.shared);
         let checkpointing = shared.checkpointing.lock();
@@ -321,6 +323,7 @@ fn state_after_truncation(old_state: &mut LogState, point: TruncationPoint, offs
         epochs_changed: epochs_changed || old_state.epochs_changed,
         recovery_point: old_state.recovery_point.min(offset),
         unsynced_bytes: old_state.unsynced_bytes,
+        journal: None,
         dir_unsynced: old_state.dir_unsynced,
         file_generation: old_state.file_generation,
         end_truncations: old_state.end_truncations,

@@ -214,6 +214,7 @@ impl LogDir {
         let reader = log.reader();
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
+        reader.forget_journal();
         self.shared.deleter.delete(renamed_dir, reader.remove());
         self.shared.forget(&reader)
     }
@@ -225,6 +226,8 @@ impl LogDir {
     /// # Errors
     /// [`StorageError`] if the disk or the store fails.
     pub fn stray_log(&self, log: Log) -> Result<PathBuf, StorageError> {
+        // The journal is not replayed into a stray directory, so its segments must have all records.
+        log.reader.leave_journal()?;
         self.retire_log(&log, RetiredDirKind::Stray).map(|(path, _)| path)
     }
 
@@ -234,6 +237,7 @@ impl LogDir {
         let partition = reader.partition();
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
+        reader.forget_journal();
         let to = self.shared.path.join(names::retired_dir(
             partition,
             self.shared.unique_dir_suffix(reader.topic_id()),

@@ -142,6 +142,7 @@ impl Log {
     /// # Errors
     /// [`StorageError`] if the disk fails, or has no space for a second log of this size.
     pub fn move_segments_to_stray(&mut self) -> Result<Option<PathBuf>, StorageError> {
+        self.reader.leave_journal()?;
         let shared = std::sync::Arc::clone(&self.reader.shared);
         let files = list_segments(&self.reader.path())?;
         let size = files.iter().map(|file| file.size).sum();
@@ -157,6 +158,8 @@ impl Log {
         // Remove the files before the loss is stored. `LogLoss::End` means that the log is a valid prefix of
         // the partition and lacks only its end, which is true of an empty log but not of these files.
         files.iter().rev().try_for_each(|file| remove_if_there(&file.path))?;
+        // The key of a lost journal would close the log again.
+        remove_if_there(&self.reader.path().join(names::JOURNAL_KEY))?;
         text::sync_path(&self.reader.path())?;
         // If the log had already lost its oldest segments, its checkpoint may keep the raised log start until
         // the caller truncates it, so the log is not a prefix yet. `Salvaged` with a `gap` of `Offset::MAX`

@@ -35,6 +35,7 @@ use crate::{
     config::LogConfig,
     disk::text,
     error::StorageError,
+    journal::replay::read_key,
     log::{
         checkpoint::Checkpoint,
         epochs,
@@ -73,6 +74,17 @@ impl LogLocation {
     }
 }
 
+/// What the key file of a log says about the journal that it used in the last run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JournalUse {
+    /// There is no key file.
+    None,
+    /// The journal has been replayed, or no longer matters because Kafka has used the log since.
+    Finished,
+    /// The journal is missing or corrupt, so the log may lack acknowledged records at its end.
+    Lost,
+}
+
 /// The results of [`examine`] other than the state of the log.
 pub(crate) struct ExaminedLog {
     pub(crate) topic_id: TopicId,
@@ -83,6 +95,7 @@ pub(crate) struct ExaminedLog {
     /// True if the checkpoint could be used, but differs from the recovered log and must be replaced.
     pub(crate) is_stale: bool,
     pub(crate) has_kafka_files: bool,
+    pub(crate) journal: JournalUse,
     pub(crate) plan: RecoveryPlan,
     /// Base offset of the first file whose synced batches differ from those that the checkpoint describes.
     pub(crate) mismatched_segment: Option<Offset>,
@@ -99,9 +112,10 @@ impl ExaminedLog {
     /// Returns the loss that this recovery has found in a log that ends at `log_end`.
     pub(crate) fn loss(&self, log_end: Offset) -> Option<LogLoss> {
         let planned = self.plan.loss;
-        let mismatch = self.mismatched_segment.map(|_| LogLoss::Closed { end: log_end, missing: 0 });
+        let is_doubtful = self.mismatched_segment.is_some() || self.journal == JournalUse::Lost;
+        let doubt = is_doubtful.then_some(LogLoss::Closed { end: log_end, missing: 0 });
         // A loss that closes the log takes precedence over one that does not.
-        planned.filter(|loss| loss.is_closed()).or(mismatch).or(planned)
+        planned.filter(|loss| loss.is_closed()).or(doubt).or(planned)
     }
 
     /// Describes that loss.
@@ -109,6 +123,9 @@ impl ExaminedLog {
         match (self.mismatched_segment, self.plan.missing().next()) {
             (Some(base), None) => {
                 format!("{} is not the file that this broker has written", names::segment(base))
+            }
+            (None, None) if self.journal == JournalUse::Lost => {
+                format!("{} was lost or is corrupt, so the newest records may be missing", names::JOURNAL)
             }
             _ => format!("the offsets {} are missing", format_ranges(self.plan.missing())),
         }
@@ -189,6 +206,7 @@ pub(crate) fn examine(
         new_start: restore_remote(shared, location, start_entry, checkpoint.is_some(), &mut state)?,
         has_invalid_checkpoint: stored.is_some() && checkpoint.is_none(),
         has_kafka_files: listing.has_kafka_files,
+        journal: journal_use(shared, &dir, &listing)?,
         topic_id,
         checkpoint,
         is_stale,
@@ -200,6 +218,17 @@ pub(crate) fn examine(
         report,
     };
     Ok((state, examined))
+}
+
+fn journal_use(shared: &SharedDir, dir: &Path, listing: &Listing) -> Result<JournalUse, StorageError> {
+    if !listing.has_journal_key {
+        return Ok(JournalUse::None);
+    }
+    // A log without segments has lost more than the journal, and one that Kafka has opened is Kafka's.
+    let active = listing.segments.last().map(|&(base, _)| base);
+    let is_finished = listing.newest_kafka_index >= active
+        || read_key(dir)?.is_some_and(|key| key.journal == shared.journal.id());
+    Ok(if is_finished { JournalUse::Finished } else { JournalUse::Lost })
 }
 
 /// Repairs `partition.metadata` if its content `text` is a truncated or slightly corrupt version of the file

@@ -29,7 +29,7 @@ use ottla_types::{METADATA_TOPIC, Offset, TopicId};
 use rustix::fs::{Advice, fadvise};
 
 use crate::{
-    disk::{parallel::in_parallel, text},
+    disk::{gradual_delete::remove_if_there, parallel::in_parallel, text},
     error::StorageError,
     log::{
         Log,
@@ -40,7 +40,7 @@ use crate::{
     },
     names,
     recovery::{
-        examine::{ExaminedLog, LogLocation, examine, repair_topic_id, stored_checkpoint},
+        examine::{ExaminedLog, JournalUse, LogLocation, examine, repair_topic_id, stored_checkpoint},
         loader::{LoadReport, Loader, PartitionLoader},
         producers,
     },
@@ -259,6 +259,13 @@ pub(crate) fn finish(
         // The checkpoint no longer matches the files. Delete it, because recovery after a crash would
         // otherwise use it.
         shared.forget_checkpoint(log.partition())?;
+    }
+    if examined.journal != JournalUse::None {
+        remove_if_there(&reader.path().join(names::JOURNAL_KEY))?;
+    }
+    if examined.journal == JournalUse::Lost {
+        // An operator has accepted this loss, and the key must not come back to close the log again.
+        text::sync_path(&reader.path())?;
     }
     // Kafka's indexes and producer snapshots may describe batches that the recovered log does not have.
     if examined.has_kafka_files && (checkpoint.is_none() || examined.report.truncated_bytes > 0) {

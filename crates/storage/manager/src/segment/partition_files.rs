@@ -25,6 +25,8 @@ pub(crate) struct Listing {
     pub(crate) has_kafka_files: bool,
     /// True if there is a `leader-epoch-checkpoint`.
     pub(crate) has_epochs: bool,
+    /// True if there is a key file for the journal.
+    pub(crate) has_journal_key: bool,
 }
 
 /// Lists `dir`. As in Kafka, this also finishes an interrupted compaction: incomplete new segments are
@@ -40,6 +42,7 @@ pub(crate) fn list(dir: &Path) -> Result<Listing, StorageError> {
         let name = entry.file_name();
         let Some((base, kind)) = name.to_str().and_then(names::parse_segment) else {
             listing.has_epochs |= name == names::EPOCHS;
+            listing.has_journal_key |= name == names::JOURNAL_KEY;
             continue;
         };
         listing.has_kafka_files |= kind != "log";

@@ -9,6 +9,7 @@ mod failed_truncation;
 mod foreign_files;
 mod gaps;
 mod high_watermarks;
+mod journal;
 mod loss;
 mod markers;
 mod model;

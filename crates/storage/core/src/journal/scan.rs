@@ -1,0 +1,117 @@
+//! Finds the live entries of a journal at startup.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_types::TopicPartition;
+
+use super::{BLOCK, frame::Frame, header::Header, key::LogKey};
+
+/// Bytes of a segment that the journal has a copy of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Extent {
+    /// The position in the segment file.
+    pub position: u32,
+    /// The number of bytes.
+    pub len: u32,
+    /// The position of the copy in the journal.
+    pub source: u64,
+}
+
+/// The live entries that have the same key.
+#[derive(Debug, PartialEq, Eq)]
+pub struct LiveLog {
+    /// The partition of the log.
+    pub partition: TopicPartition,
+    /// The entries apply only if the log's key file still has this key.
+    pub key: LogKey,
+    extents: Vec<Extent>,
+}
+
+impl LiveLog {
+    /// Returns the extents to write into a segment file of `size` bytes, in order. They end before the first
+    /// one that would leave a gap, as happens if a frame was torn but the next one was not.
+    #[must_use]
+    pub fn extents_for(mut self, size: u64) -> Vec<Extent> {
+        self.extents.sort_unstable();
+        let mut end = size;
+        self.extents.retain(|extent| {
+            let is_contiguous = u64::from(extent.position) <= end;
+            if is_contiguous {
+                end = end.max(u64::from(extent.position) + u64::from(extent.len));
+            }
+            is_contiguous
+        });
+        self.extents
+    }
+}
+
+/// Collects the live frames of a journal, one chunk at a time.
+#[derive(Debug)]
+pub struct JournalScan {
+    header: Header,
+    numbers: BTreeSet<u64>,
+    /// The records of the frames before this number may have been acknowledged.
+    confirmed: u64,
+    logs: BTreeMap<LogKey, LiveLog>,
+}
+
+impl JournalScan {
+    /// Begins the scan of the journal that has this header.
+    #[must_use]
+    pub fn new(header: Header) -> Self {
+        Self { header, numbers: BTreeSet::new(), confirmed: header.first_live, logs: BTreeMap::new() }
+    }
+
+    /// Adds the chunk that begins at `position` in the file. It may be incomplete, or have any content.
+    pub fn add_chunk(&mut self, position: u64, chunk: &[u8]) {
+        let mut at = 0;
+        while at < chunk.len() {
+            let frame = Frame::parse(&chunk[at..], self.header.id);
+            let len = frame.as_ref().map_or(BLOCK, |frame| frame.padded_len);
+            if let Some(frame) = frame.filter(|frame| frame.number >= self.header.first_live) {
+                self.add_frame(position + at as u64, frame);
+            }
+            at += len;
+        }
+    }
+
+    fn add_frame(&mut self, position: u64, frame: Frame<'_>) {
+        self.numbers.insert(frame.number);
+        self.confirmed = self.confirmed.max(frame.confirmed);
+        for (entry, distance) in frame.entries {
+            let log = self.logs.entry(entry.key).or_insert_with(|| LiveLog {
+                partition: TopicPartition::new(entry.topic, entry.partition),
+                key: entry.key,
+                extents: Vec::new(),
+            });
+            let source = position + distance as u64;
+            log.extents.push(Extent { position: entry.position, len: entry.len as u32, source });
+        }
+    }
+
+    /// True if a frame is missing although a later frame shows that it had been written. A power failure
+    /// cannot cause that, so acknowledged records may be lost.
+    #[must_use]
+    pub fn is_corrupt(&self) -> bool {
+        self.numbers.range(..self.confirmed).count() as u64 != self.confirmed - self.header.first_live
+    }
+
+    /// True if the journal has no live frames.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.numbers.is_empty()
+    }
+
+    /// Returns the header that releases all frames, once their entries have been applied and synced.
+    #[must_use]
+    pub fn next_header(&self) -> Header {
+        let first_live = self.numbers.last().map_or(self.header.first_live, |last| last.saturating_add(1));
+        Header { first_live, ..self.header }
+    }
+
+    /// Returns the live entries by their keys.
+    #[must_use]
+    pub fn into_logs(self) -> Vec<LiveLog> {
+        self.logs.into_values().collect()
+    }
+}
