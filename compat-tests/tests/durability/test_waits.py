@@ -14,7 +14,7 @@ from harness.ports import free_port
 from harness.waiting import until
 from harness.wire import requests, transactional
 from harness.wire.connection import Connection, Place, Request
-from harness.wire.raw import batches, build_batch
+from harness.wire.raw import batches, build_batch, fetch_v4
 
 pytestmark = [
     pytest.mark.only("ottla", reason="Kafka's request threads and partition locks wait for the disk"),
@@ -70,6 +70,21 @@ def test_serves_others_when_more_reads_hang_than_workers(new_broker, slow_disk):
     slow = metrics.sample("ottla_log_dir_slow_calls_total", logDirectory=broker.data, call="read")
     assert metrics.of(broker)[slow] >= len(readers)
     until("a line about the slow disk", lambda: f"Log dir {broker.data} is slow: a " in broker.log)
+
+
+def test_serves_all_pipelined_records_when_their_sync_hangs(new_broker, slow_disk):
+    broker = new_broker(PATIENT)
+    # On ext4, an append can wait for the file system's journal.
+    disk = slow_disk(broker, "xfs")
+    write, count = requests.produce(8, "t", build_batch([b"record"]), Acks=-1), 200
+    with Connection(broker.start()) as producer, Connection(broker) as consumer:
+        assert error_in(producer.ask(*requests.create_topic(4, "t", [[1]]))) == 0
+        until("the first write", lambda: error_in(producer.ask(*write)) == 0)
+        with disk.held(reads=False):
+            producer.send(*[write] * count)
+            until("all records", lambda: fetch_v4(consumer, "t", 0, 0)[0] == 1 + count)
+            assert not is_answered(producer)
+        assert [error_in(producer.response()) for _ in range(count)] == [0] * count
 
 
 def test_serves_readers_when_an_append_hangs(new_watched):

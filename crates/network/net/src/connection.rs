@@ -54,6 +54,9 @@ use crate::{
 const READY_MAX: usize = 8 << 20;
 /// Minimum share of the memory budget, in bytes, that a request keeps while it waits for its response.
 const HELD_MIN: usize = 1 << 10;
+/// Estimated bytes of a waiting request's futures and timer. A request beyond the connection's limit reserves
+/// them, because the permit of its frame may be tiny, or even empty.
+const WAITING_OVERHEAD: usize = 2 << 10;
 /// Interval for checking that a client is still connected while nothing is read from it.
 pub(crate) const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -137,6 +140,9 @@ struct ActiveConnection<'a> {
     /// True if the next request must wait until all of `pending_responses` are sent. Meaningless while
     /// `pending_responses` is empty.
     next_must_wait: bool,
+    /// True if the last request has reserved all the memory that it needs while it waits, so that the next
+    /// one may exceed the limit on requests in flight.
+    next_may_exceed_limit: bool,
     /// Counts the responses in `pending_responses` that are finished. Created with the first unfinished
     /// response.
     queued: Option<Arc<QueuedResponseCounts>>,
@@ -165,6 +171,7 @@ impl<'a> ActiveConnection<'a> {
             arrived: VecDeque::new(),
             pending_responses: FuturesOrdered::new(),
             next_must_wait: false,
+            next_may_exceed_limit: false,
             queued: None,
             awaited_since: Instant::now(),
             slice: TimeSlice::begin(),
@@ -266,9 +273,8 @@ impl<'a> ActiveConnection<'a> {
         let ready = self.queued.as_ref().map_or(0, |queued| queued.bytes.load(Ordering::Relaxed));
         let adds_to_shortage =
             self.holds(ResponseKind::Encoded) && self.shared.responses.is_full(ResponseKind::Encoded);
-        self.pending_responses.len() < self.shared.limits.in_flight_max.max(1)
-            && ready < READY_MAX
-            && !adds_to_shortage
+        let is_below_limit = self.pending_responses.len() < self.shared.limits.in_flight_max.max(1);
+        (is_below_limit || self.next_may_exceed_limit) && ready < READY_MAX && !adds_to_shortage
     }
 
     /// True if any finished response that is queued behind an earlier one counts against the response budget
@@ -356,6 +362,7 @@ impl<'a> ActiveConnection<'a> {
 
     /// Adds the response to a request to `pending_responses`, or returns it if it can be sent now.
     fn queue(&mut self, outcome: CallOutcome, mut permit: OwnedSemaphorePermit) -> Option<Response> {
+        self.next_may_exceed_limit = false;
         if matches!(outcome, CallOutcome::Close | CallOutcome::Last(_)) {
             self.closing = true;
             self.arrived.clear();
@@ -373,6 +380,14 @@ impl<'a> ActiveConnection<'a> {
                 let spare = retained_bytes
                     .map_or(0, |bytes| permit.num_permits().saturating_sub(bytes.max(HELD_MIN)));
                 drop(permit.split(spare));
+                if next == NextRequest::WhileMemoryIsFree
+                    && self.pending_responses.len() + 1 >= self.shared.limits.in_flight_max
+                    && let Some(bytes) = retained_bytes
+                    && let Some(reserved) = self.shared.memory.try_reserve_spare(bytes + WAITING_OVERHEAD)
+                {
+                    permit = reserved;
+                    self.next_may_exceed_limit = true;
+                }
                 self.queue_later(response, false, permit);
                 return None;
             }

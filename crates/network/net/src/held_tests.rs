@@ -117,3 +117,33 @@ async fn closes_a_held_connection_when_the_client_disconnects() {
     assert_eq!(timeout(HANGS, receive(&mut next)).await.expect("the first connection has ended"), b"next");
     assert_eq!(world.service.calls.load(Ordering::SeqCst), 2, "served a request of a disconnected client");
 }
+
+/// Sends 1000 waiting requests in one write, and checks how many are served before the first response.
+async fn assert_in_flight(limits: Limits, body: &[u8], expected: std::ops::RangeInclusive<usize>) {
+    let world = world(limits, ConnectionLimits::default()).await;
+    let mut client = TcpStream::connect(world.addr).await.expect("connected");
+    client.write_all(&together(&[body; 1000])).await.expect("sent");
+    calls(&world, *expected.start()).await;
+    // Other connections still get memory for a large request.
+    let mut other = TcpStream::connect(world.addr).await.expect("connected");
+    send(&mut other, &vec![b'x'; 100_000]).await;
+    assert_eq!(receive(&mut other).await.len(), 100_000);
+    let served = world.service.calls.load(Ordering::SeqCst) - 1;
+    assert!(expected.contains(&served), "{served} requests are in flight");
+    world.service.go.add_permits(1000);
+    for _ in 0..1000 {
+        assert_eq!(receive(&mut client).await, body);
+    }
+}
+
+#[tokio::test]
+async fn exceeds_the_request_limit_only_when_the_service_allows_it() {
+    assert_in_flight(Limits::default(), b"m0", 1000..=1000).await;
+    assert_in_flight(Limits::default(), b"w0", 64..=64).await;
+}
+
+#[tokio::test]
+async fn stops_serving_tiny_requests_when_they_hold_half_of_the_budget() {
+    let limits = Limits { queued_max_bytes: 1 << 20, ..Limits::default() };
+    assert_in_flight(limits, b"m0", 100..=300).await;
+}

@@ -238,6 +238,11 @@ impl RequestMemory {
         self.budget.clone().try_acquire_many_owned(self.permits(bytes)).ok()
     }
 
+    /// Reserves memory for `bytes` bytes if more than half of the budget is free.
+    pub(crate) fn try_reserve_spare(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        if self.is_plentiful() { self.try_reserve(bytes) } else { None }
+    }
+
     fn permits(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.min(self.total)).expect("the total fits")
     }

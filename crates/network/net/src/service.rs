@@ -32,6 +32,9 @@ pub struct ConnectionInfo {
 pub enum NextRequest {
     /// Immediately, while this request still waits for its response.
     AtOnce,
+    /// The same as `AtOnce`, but even beyond [`Limits::in_flight_max`], as long as more than half of the
+    /// memory budget is free. The request must state its `retained_bytes`, and its response must be small.
+    WhileMemoryIsFree,
     /// After the response has been sent, so that the next request sees all effects of this one. Until then,
     /// later requests stay in the socket buffer, except for what a single read may already have taken.
     WhenAnswered,
@@ -176,7 +179,7 @@ pub struct Limits {
     /// and to all others.
     pub unsent_max_bytes: usize,
     /// Maximum number of requests per connection that wait for their responses. Beyond it, no more requests
-    /// are read from the connection.
+    /// are read from the connection, except after [`NextRequest::WhileMemoryIsFree`].
     pub in_flight_max: usize,
     /// `connections.max.idle.ms`: an idle connection without requests in flight is closed after this time.
     /// The same timeout applies to a client that stalls in the middle of a request, or does not read its

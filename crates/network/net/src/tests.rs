@@ -37,6 +37,7 @@ pub(crate) const LARGE: usize = 24 << 20;
 
 /// A service that echoes frames, unless the first byte selects a different behavior:
 /// - `w` waits for a later `g`.
+/// - `m` is the same, but may exceed the limit on requests in flight while memory is free.
 /// - `s` sends no response.
 /// - `c` closes the connection.
 /// - `f` sends a file.
@@ -123,18 +124,16 @@ impl FrameService for Echo {
         session.is_exempt = frame.first() == Some(&b'e');
         let reply = framed(&frame);
         match frame.first() {
-            Some(b'w') => {
+            Some(b'w' | b'm') => {
                 let go = self.go.clone();
                 let answer = async move {
                     go.acquire().await.expect("never closed").forget();
                     Some(reply)
                 };
                 let holds = frame.get(1).filter(|&&next| next == b'0').map(|_| 0);
-                CallOutcome::Later {
-                    answer: answer.boxed(),
-                    retained_bytes: holds,
-                    next: NextRequest::AtOnce,
-                }
+                let next =
+                    if frame[0] == b'm' { NextRequest::WhileMemoryIsFree } else { NextRequest::AtOnce };
+                CallOutcome::Later { answer: answer.boxed(), retained_bytes: holds, next }
             }
             Some(b'h') => {
                 let go = self.go.clone();

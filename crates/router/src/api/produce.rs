@@ -45,7 +45,7 @@ use ottla_codec::{
 };
 use ottla_coordinator_manager::{Coordinators, transactions::Transactions};
 use ottla_metadata::Image;
-use ottla_net::blocking::TimeSlice;
+use ottla_net::{NextRequest, blocking::TimeSlice};
 use ottla_records::{
     BatchRejection,
     validate::{self, is_transactional},
@@ -227,7 +227,11 @@ impl Handler for Produce {
         // up the request memory that all producers need.
         let retained_bytes =
             detach(&mut progress.response.responses) + progress.pending_acks.len() * WAITING_BYTES;
-        Reply::later(progress.wait_for_acks(self.appender.clone())).holding(retained_bytes)
+        // Consumers can read records before they are synced, so a slow sync must not hold back later
+        // requests. A slow follower may do so, which limits the duplicates after an election.
+        let is_replicated = progress.pending_acks.iter().all(PendingAck::is_replicated);
+        let next = if is_replicated { NextRequest::WhileMemoryIsFree } else { NextRequest::AtOnce };
+        Reply::later(progress.wait_for_acks(self.appender.clone())).holding(retained_bytes).with_next(next)
     }
 }
 

@@ -89,7 +89,9 @@ impl PendingAck {
         self.0.as_ref().map_or(Some(ErrorCode::NONE), |pending| pending.result())
     }
 
-    fn is_replicated(&self) -> bool {
+    /// True if the append waits for no follower, but at most for this broker's disk.
+    #[must_use]
+    pub fn is_replicated(&self) -> bool {
         self.0.as_ref().is_none_or(|pending| pending.replicated.load(Ordering::Acquire))
     }
 
