@@ -107,8 +107,15 @@ impl WriteBehind {
             if bytes > 0
                 && let Some(file) = handle.open_file()
             {
+                // Write-back locks a page while it waits for the disk's queue, and a full segment is about to
+                // get another append. Its last pages, up to the size of the largest folio, therefore stay.
+                let size = if bytes >= FULL { file.metadata().map_or(0, |it| it.len() as i64) } else { 0 };
+                let tail = size % FULL;
+                if tail > 0 {
+                    self.record_append(&handle, tail as usize);
+                }
                 // The kernel writes the pages later in any case, and the next sync reports failed writes.
-                let _ = start_write_back(&file);
+                let _ = start_write_back(&file, size - tail);
             }
         }
         if self.total.load(Ordering::Relaxed) >= writer.limit {
@@ -134,18 +141,20 @@ impl std::fmt::Debug for WriteBehind {
     }
 }
 
-/// Starts to write the dirty pages of a file. Unlike a sync, this does not commit the file system's journal,
-/// and does not consume a write error that the next sync must report.
+/// Starts to write the dirty pages in the first `len` bytes of a file, or in all of it if `len` is 0. Unlike
+/// a sync, this does not commit the file system's journal, and does not consume a write error that the next
+/// sync must report.
 #[expect(unsafe_code, reason = "no library has a safe call for this; see SAFETY")]
-fn start_write_back(file: &File) -> io::Result<()> {
+fn start_write_back(file: &File, len: i64) -> io::Result<()> {
     // SAFETY: the call takes no pointer, and `file` is open.
-    let done = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    let done = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, len, libc::SYNC_FILE_RANGE_WRITE) };
     if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::segment::file_cache::FileCache;
 
     const KIB: usize = 1 << 10;
 
@@ -175,6 +184,21 @@ mod tests {
     }
 
     #[test]
+    fn leaves_the_last_pages_when_a_segment_is_full() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let behind = with_limit(64 << 20);
+        let handles = [0, 1, 2].map(SegmentHandle::new);
+        let files = FileCache::new(1);
+        let file = files.get(&handles[0], true, || dir.path().join("segment")).expect("created");
+        file.set_len(2100 << 10).expect("grows");
+        behind.record_append(&handles[0], 2100 * KIB);
+        behind.start_due();
+        assert_eq!(unwritten(&handles), [52, 0, 0]);
+        behind.start_all();
+        assert_eq!(unwritten(&handles), [0; 3]);
+    }
+
+    #[test]
     fn starts_the_oldest_segments_when_the_limit_is_reached() {
         let behind = with_limit(100 * KIB);
         let handles = [0, 1, 2].map(SegmentHandle::new);
@@ -196,6 +220,6 @@ mod tests {
 
     #[test]
     fn asks_the_kernel_without_an_error() {
-        start_write_back(&tempfile::tempfile().expect("a file")).expect("starts");
+        start_write_back(&tempfile::tempfile().expect("a file"), 0).expect("starts");
     }
 }
