@@ -193,6 +193,17 @@ def test_keeps_recent_pages_when_scrub_and_cleaner_read(new_node):
         compact(broker)
 
 
+@pytest.mark.only("ottla", reason="Kafka logs its compactions in other words")
+def test_cleaner_reads_a_log_once_when_it_fits_into_memory(new_node):
+    broker, disk = new_node({"ottla.memory.bytes": str(512 * MIB)})
+    broker.start()
+    written = fill(broker, 1, 33, 500_000, SMALL_SEGMENTS)
+    make_cold(broker, disk)
+    disk.take()
+    compact(broker)
+    assert disk.take().read_bytes < 1.4 * written
+
+
 @pytest.mark.only("ottla", reason="Kafka has no memory budget")
 def test_loads_only_what_it_sends_when_memory_is_small(new_node):
     broker, disk = new_node({"ottla.memory.bytes": str(64 * MIB)})

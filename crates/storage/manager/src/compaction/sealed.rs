@@ -48,6 +48,8 @@ pub struct SealedSegment {
     pub(crate) end: Offset,
     /// Value of `LogState::end_truncations` when the segment was listed.
     pub(crate) tail_truncations: u32,
+    /// True if reads leave their pages in the page cache.
+    keeps_pages: bool,
 }
 
 impl LogReader {
@@ -65,6 +67,7 @@ impl LogReader {
                 created: segment.created,
                 end: next.base,
                 tail_truncations: state.end_truncations,
+                keeps_pages: false,
             })
             .collect()
     }
@@ -117,6 +120,12 @@ impl SealedSegment {
             self.reader.cleaned.store(offset, Ordering::Relaxed);
         }
         self.reader.shared.cleaned_file.lock().outdated = true;
+    }
+
+    /// Returns the same segment, whose reads add to the page cache if `keeps_pages` is true.
+    #[must_use]
+    pub fn with_caching(&self, keeps_pages: bool) -> Self {
+        Self { keeps_pages, ..self.clone() }
     }
 
     /// Returns the base offset.
@@ -222,7 +231,12 @@ impl SealedSegment {
             buffer.resize(filled + wanted, 0);
         }
         let out = &mut buffer[filled..filled + wanted];
-        let bytes_read = read_uncached(file, out, position, &self.reader.shared.use_dontcache)
+        let read = if self.keeps_pages {
+            scan::fill(out, position, |out, at| file.read_at(out, at))
+        } else {
+            read_uncached(file, out, position, &self.reader.shared.use_dontcache)
+        };
+        let bytes_read = read
             .map_err(|e| StorageError::io(Operation::Read, self.reader.segment_path(self.handle.base))(e))?;
         if bytes_read < wanted {
             return Err(self.corruption(position, "the file is shorter than before"));

@@ -32,6 +32,9 @@ use crate::{Replica, producer_state, registry::ReplicaRegistry};
 /// Minimum number of bytes that are read at a time. Smaller reads cost three times as much CPU time.
 const MIN_STEP: usize = 512 << 10;
 
+/// The first passes of all threads may fill the page cache with the memory budget divided by this number.
+const CACHED_DIVISOR: usize = 8;
+
 /// Longest pause for `log.cleaner.io.max.bytes.per.second`. Longer waits consist of several pauses, so that a
 /// new rate takes effect soon.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
@@ -157,6 +160,13 @@ impl CleanerRun<'_> {
         OffsetMap::new(RandomState::new(), first_dirty, records, bytes, config.cleaner.io_buffer_load_factor)
     }
 
+    /// Returns how many bytes the first pass may add to the page cache. If it reads more, it adds none.
+    fn max_cached_bytes(&self) -> u64 {
+        let config = self.registry.config();
+        let threads = u64::from(config.cleaner.threads.max(1).unsigned_abs());
+        (config.memory.total.bytes / CACHED_DIVISOR) as u64 / threads
+    }
+
     fn may_remove_tombstones(&self) -> bool {
         let image = self.registry.image();
         let id = self.replica.id();
@@ -206,8 +216,11 @@ impl CleanerRun<'_> {
         cleaning: &mut Cleaning,
         buffer: &mut Vec<u8>,
     ) -> Result<(), AbortReason> {
-        for segment in segments.iter().filter(|segment| segment.end() > self.log.dirty_range.first_dirty) {
-            let read = segment.read(self, buffer, |chunk| {
+        let dirty = segments.iter().filter(|segment| segment.end() > self.log.dirty_range.first_dirty);
+        // Cached pages save the second pass its reads, and are freed when it deletes the old segments.
+        let keeps_pages = dirty.clone().map(SealedSegment::size).sum::<u64>() <= self.max_cached_bytes();
+        for segment in dirty {
+            let read = segment.with_caching(keeps_pages).read(self, buffer, |chunk| {
                 for (at, header, payload) in chunk.batches() {
                     let has_room = cleaning
                         .index(&header, payload)
