@@ -148,6 +148,7 @@ def test_scrub_leaves_segments_out_of_the_page_cache(tmp_path):
                 os.posix_fadvise(opened.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         if any(map(cached_pages, sealed)):
             pytest.skip("not applicable: the temporary directory is in memory")
+        machines.overrides |= bit_rot.FAST_SCRUB
         restart_with_default_scrub(machines)
         machines.until("a pass", lambda: machines.metric(node, "ottla_log_dir_scrub_passes_total"))
         assert machines.metric(node, "ottla_log_dir_scrubbed_bytes_total") >= 35 * 100_000

@@ -59,10 +59,11 @@ keys! { OTTLA: Broker;
         "Time after which a log directory whose disk does not respond is considered hung: reads fail, and \
          leadership of its partitions moves to other brokers."
     done "ottla.log.scrub.bytes.per.second": Long = "8388608", AtLeast(0), Medium, ReadOnly;
-        "Rate at which the scrubber reads the segments of each log directory to detect corruption; 0 \
-         disables scrubbing."
+        "Maximum rate at which the scrubber reads the segments of each log directory to detect corruption; \
+         0 disables scrubbing."
     done "ottla.log.scrub.interval.ms": Long = "604800000", AtLeast(1), Low, ReadOnly;
-        "Minimum time from the start of one scrub pass to the start of the next."
+        "Minimum time from the start of one scrub pass to the start of the next. A pass is spread over \
+         half of it."
     done "ottla.log.verify.interval.ms": Long = "30000", AtLeast(0), Low, ReadOnly;
         "Stored data is verified when it is read, unless this process wrote or verified it within this time; \
          0 verifies every read from a file."

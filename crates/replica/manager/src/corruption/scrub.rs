@@ -1,5 +1,5 @@
-//! The scrubber thread of a log directory, which verifies the checksums of all its logs in turn, at a limited
-//! rate.
+//! The scrubber thread of a log directory, which verifies the checksums of all its logs in turn. A pass is
+//! spread over half of its interval, but never exceeds the configured rate.
 //!
 //! The position is stored periodically, so that a pass continues after a restart. The same thread also runs
 //! repairs, supervises resyncs, and performs the scrubs that reassignments wait for.
@@ -31,6 +31,10 @@ const IDLE_MS: i64 = 1_000;
 /// Minimum number of bytes that a step is charged against the rate limit, so that scrubbing many small logs
 /// is throttled too.
 const MIN_STEP: u64 = 4 << 10;
+
+/// Bytes per second below which a pass is not slowed down. Such reads cost little, and find corruption in a
+/// small directory sooner.
+const MIN_PACE: f64 = 256.0 * 1024.0;
 
 /// Starts the scrubber thread of a log directory.
 pub(crate) fn start(dir: &Arc<Dir>, components: &Components) -> io::Result<()> {
@@ -108,15 +112,25 @@ fn run_scrub_step(dir: &Dir, registry: &ReplicaRegistry, current: &mut Option<Sc
     counts.scrubbed.add(bytes);
     let progress = if is_over { 1.0 } else { (pass.done as f64 / pass.total.max(1) as f64).min(1.0) };
     counts.progress.store(progress.to_bits(), Ordering::Relaxed);
+    let interval_ms = registry.config().dirs.scrub_interval_ms;
+    let elapsed_ms = registry.clock.wall().since(pass.began);
     if is_over {
         counts.passes.add(1);
         // Compute the wait here, because on a full disk the end of the pass may not have been stored.
-        let wait_ms = pass.began.plus(registry.config().dirs.scrub_interval_ms).since(registry.clock.wall());
+        let wait_ms = interval_ms.saturating_sub(elapsed_ms);
         *current = None;
         return millis(wait_ms.clamp(1, MAX_SLEEP_MS));
     }
     let rate = registry.config().dirs.scrub_rate as f64;
-    Duration::from_secs_f64(bytes.max(MIN_STEP) as f64 / rate).max(until_pause_ends)
+    let at_full_rate = Duration::from_secs_f64(bytes.max(MIN_STEP) as f64 / rate);
+    paced_wait(bytes, progress, elapsed_ms, interval_ms).max(at_full_rate).max(until_pause_ends)
+}
+
+/// Returns the wait after a step of `bytes` that spreads a pass over half of its interval. The other half is
+/// left for logs that grow meanwhile. A pass that is late, as after a downtime, does not wait.
+fn paced_wait(bytes: u64, progress: f64, elapsed_ms: i64, interval_ms: i64) -> Duration {
+    let due_ms = (progress * interval_ms as f64 / 2.0) as i64;
+    millis(due_ms.saturating_sub(elapsed_ms)).min(Duration::from_secs_f64(bytes as f64 / MIN_PACE))
 }
 
 /// Continues the stored pass, or begins the next one. The error is the time in ms until that is due.
@@ -199,5 +213,33 @@ impl ScrubPass {
         self.offset = scrubbed.next;
         self.done += scrubbed.bytes;
         scrubbed.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn spreads_a_pass_over_half_of_the_interval() {
+        let mut elapsed_ms = 0;
+        for step in 1..=128 {
+            let wait = paced_wait(MIB, f64::from(step) / 128.0, elapsed_ms, 256_000);
+            assert_eq!(wait, Duration::from_secs(1));
+            elapsed_ms += Millis::from(wait).0;
+        }
+    }
+
+    #[test]
+    fn does_not_wait_when_the_pass_is_late() {
+        assert_eq!(paced_wait(MIB, 0.5, 70_000, 256_000), Duration::ZERO);
+    }
+
+    #[test]
+    fn keeps_the_minimum_pace_when_the_directory_is_small() {
+        assert_eq!(paced_wait(MIB, 0.5, 0, 604_800_000), Duration::from_secs(4));
+        assert_eq!(paced_wait(0, 0.5, 0, 604_800_000), Duration::ZERO);
     }
 }
