@@ -117,7 +117,7 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
         return show(&cli::check_config(&loaded));
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    memory::limit_process(&loaded.broker.memory, &mut runtime);
+    memory::limit_process(&loaded.broker.memory, environment, &mut runtime);
     if let Err(problem) = logging::start(environment, clock.clone()) {
         return refuse(problem);
     }

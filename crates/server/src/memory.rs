@@ -19,6 +19,9 @@ use tokio::{runtime::Builder, sync::watch};
 
 /// Bytes of budget needed per Tokio worker. A node with too little memory leaves processors unused.
 const PER_WORKER: usize = 32 << 20;
+/// Number of workers on a machine with fewer processors. The last free worker must hand its tasks to another
+/// thread before each disk call (docs/adr/0052), which happens all the time if there are only two.
+const MIN_WORKERS: usize = 4;
 /// Bytes of budget needed per blocking thread. When all these threads are busy, further work is queued.
 const PER_THREAD: usize = 512 << 10;
 /// Bytes of budget needed per connection. Clients beyond the limit wait in the listen queue.
@@ -41,13 +44,18 @@ pub(crate) enum BufferPoolOwner {
 
 /// Limits the allocator's arenas, the memory for decompression and the number of workers. Call it before the
 /// first thread starts.
-pub fn limit_process(budget: &MemoryBudget, runtime: &mut Builder) {
+pub fn limit_process(budget: &MemoryBudget, environment: &[(String, String)], runtime: &mut Builder) {
     crate::allocator::limit_arenas(budget.total.bytes);
     compression::set_memory_limit(budget.of(MemoryPool::Decompression));
-    let workers = budget.total.bytes / PER_WORKER;
-    if std::thread::available_parallelism().is_ok_and(|processors| processors.get() > workers) {
-        runtime.worker_threads(workers);
-    }
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let chosen = environment.iter().find(|(name, _)| name == "TOKIO_WORKER_THREADS");
+    let chosen = chosen.and_then(|(_, count)| count.parse().ok());
+    runtime.worker_threads(worker_count(budget.total.bytes, processors, chosen));
+}
+
+/// Returns the number of workers for a budget of `bytes`. `chosen` is the operator's number, if any.
+fn worker_count(bytes: usize, processors: usize, chosen: Option<usize>) -> usize {
+    chosen.unwrap_or(processors.max(MIN_WORKERS)).min(bytes / PER_WORKER).max(1)
 }
 
 /// Returns the maximum number of blocking threads, in addition to the workers.
@@ -130,5 +138,17 @@ impl MetricsSource for BudgetMetrics {
                 used.sample(&label(pool), bytes);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn starts_four_workers_unless_memory_or_the_operator_limits_them() {
+        assert_eq!([1, 2, 16].map(|processors| worker_count(1 << 30, processors, None)), [4, 4, 16]);
+        assert_eq!([1, 2, 16].map(|processors| worker_count(64 << 20, processors, None)), [2; 3]);
+        assert_eq!(worker_count(1 << 30, 2, Some(1)), 1);
     }
 }

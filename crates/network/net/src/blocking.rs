@@ -25,14 +25,11 @@ const TIME_SLICE: Duration = Duration::from_millis(4);
 /// Maximum number of blocking threads. Each connection that waits for a hung disk occupies one.
 const MAX_THREADS: usize = 8192;
 
-/// Builds the process's runtime, with at least two workers and at most `max_threads` blocking threads.
+/// Builds the process's runtime, with at most `max_threads` blocking threads.
 ///
 /// # Errors
 /// The system refuses threads or file descriptors.
 pub fn runtime(builder: &mut Builder, max_threads: usize) -> std::io::Result<Runtime> {
-    if std::thread::available_parallelism().is_ok_and(|processors| processors.get() == 1) {
-        builder.worker_threads(2);
-    }
     let runtime = builder.max_blocking_threads(max_threads.min(MAX_THREADS)).build()?;
     ottla_service::watch_workers(runtime.handle())?;
     Ok(runtime)
