@@ -103,7 +103,11 @@ impl TimeSlice {
     /// Begins a slice of a few milliseconds.
     #[must_use]
     pub fn begin() -> Self {
-        Self { ends: Instant::now() + TIME_SLICE }
+        Self::begin_at(Instant::now())
+    }
+
+    pub(crate) fn begin_at(now: Instant) -> Self {
+        Self { ends: now + TIME_SLICE }
     }
 
     /// Calls `step` for each item. Once the slice is over, the remaining items run in [`block_in_place`].
@@ -113,15 +117,15 @@ impl TimeSlice {
     pub fn for_each<T>(&self, items: impl IntoIterator<Item = T>, mut step: impl FnMut(T)) {
         let mut items = items.into_iter();
         while let Some(item) = items.next() {
-            if self.is_over() {
+            if self.is_over(Instant::now()) {
                 return block_in_place(|| std::iter::once(item).chain(items).for_each(step));
             }
             step(item);
         }
     }
 
-    fn is_over(&self) -> bool {
-        Instant::now() >= self.ends
+    pub(crate) fn is_over(&self, now: Instant) -> bool {
+        now >= self.ends
     }
 
     /// Extends the slice by time that the task spent waiting rather than running.
@@ -131,7 +135,7 @@ impl TimeSlice {
 
     /// Lets other tasks run if the slice is over, and begins the next one.
     pub async fn yield_if_over(&mut self) {
-        if self.is_over() {
+        if self.is_over(Instant::now()) {
             ottla_service::yield_now().await;
             *self = Self::begin();
         }

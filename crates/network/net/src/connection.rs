@@ -21,6 +21,7 @@
 
 use std::{
     collections::VecDeque,
+    pin::{Pin, pin},
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -32,7 +33,7 @@ use futures::{
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, watch},
-    time::{Instant, sleep, sleep_until, timeout, timeout_at},
+    time::{Instant, Sleep, sleep, timeout_at},
 };
 
 use crate::{
@@ -70,39 +71,57 @@ pub(crate) async fn serve(
     draining.mark_unchanged();
     let auth_deadline = Instant::now() + shared.limits.auth_timeout;
     let mut is_unused = true;
+    let mut timer = pin!(sleep(shared.limits.idle));
     loop {
         if let Err(end) = pause(shared, &transport, &mut *session, &mut draining).await {
             return end;
         }
-        let auth_timeout = (!session.is_authenticated())
-            .then(|| auth_deadline.saturating_duration_since(Instant::now()))
-            .filter(|left| *left < shared.limits.idle);
+        let expiry = Instant::now() + shared.limits.idle;
+        let must_authenticate = !session.is_authenticated() && auth_deadline < expiry;
+        let deadline = if must_authenticate { auth_deadline } else { expiry };
         tokio::select! {
             biased;
-            idle = timeout(auth_timeout.unwrap_or(shared.limits.idle), transport.readable(1)) => match idle {
-                Err(_) if auth_timeout.is_some() => return CloseReason::Unauthenticated,
-                Err(_) if session.stays_open() => continue,
-                Err(_) if is_unused => {
+            readable = transport.readable(1) => match readable {
+                Err(e) => return e.into(),
+                // Tokio assumes that an accepted socket is readable.
+                Ok(()) => is_unused = is_unused && transport.unread() == 0,
+            },
+            () = wait_until(timer.as_mut(), deadline) => {
+                if must_authenticate {
+                    return CloseReason::Unauthenticated;
+                }
+                if session.stays_open() {
+                    continue;
+                }
+                if is_unused {
                     // Reset instead of closing. A controller keeps a connection on which it sends nothing, in
                     // order to detect crashes, and interprets its orderly close as the exit of this process
                     // (ADR 0047).
                     transport.reset();
-                    return CloseReason::Idle;
                 }
-                Err(_) => return CloseReason::Idle,
-                Ok(Err(e)) => return e.into(),
-                // Tokio assumes that an accepted socket is readable.
-                Ok(Ok(())) => is_unused = is_unused && transport.unread() == 0,
-            },
+                return CloseReason::Idle;
+            }
             () = drain_begins(&mut draining) => return CloseReason::Drained,
         }
         // Boxed, so that an idle connection does not reserve the space that an active one needs.
-        let active = ActiveConnection::new(shared, &transport, auth_deadline);
+        let active = ActiveConnection::new(shared, &transport, timer.as_mut(), auth_deadline);
         let active = SOCKET.scope(transport.socket(), active.run(&mut *session, &mut draining)).boxed();
         if let Err(end) = active.await {
             return end;
         }
     }
+}
+
+/// Waits until `deadline` with the connection's only timer. Each request postpones the deadline, and adding
+/// or removing a timer takes a lock that all workers share, so the timer is postponed only once it has fired.
+async fn wait_until(mut timer: Pin<&mut Sleep>, deadline: Instant) {
+    if timer.deadline() < deadline {
+        timer.as_mut().await;
+    }
+    if timer.deadline() != deadline {
+        timer.as_mut().reset(deadline);
+    }
+    timer.await;
 }
 
 /// Waits while the client is throttled by a quota, but no longer than the idle limit. Holds no buffer
@@ -113,9 +132,9 @@ async fn pause(
     session: &mut dyn AnySession,
     draining: &mut watch::Receiver<bool>,
 ) -> Result<(), CloseReason> {
-    let since = Instant::now();
+    let mut since = None;
     while let Some(left) = session.pause() {
-        let idle = shared.limits.idle.saturating_sub(since.elapsed());
+        let idle = shared.limits.idle.saturating_sub(since.get_or_insert_with(Instant::now).elapsed());
         if idle.is_zero() {
             return Err(CloseReason::Idle);
         }
@@ -134,6 +153,8 @@ async fn pause(
 struct ActiveConnection<'a> {
     shared: &'a ListenerState,
     transport: &'a Transport,
+    /// See [`wait_until`].
+    timer: Pin<&'a mut Sleep>,
     reader: FrameReader,
     arrived: VecDeque<ReceivedFrame>,
     pending_responses: PendingResponses,
@@ -163,19 +184,26 @@ struct ActiveConnection<'a> {
 }
 
 impl<'a> ActiveConnection<'a> {
-    fn new(shared: &'a ListenerState, transport: &'a Transport, auth_deadline: Instant) -> Self {
+    fn new(
+        shared: &'a ListenerState,
+        transport: &'a Transport,
+        timer: Pin<&'a mut Sleep>,
+        auth_deadline: Instant,
+    ) -> Self {
+        let now = Instant::now();
         Self {
             shared,
             transport,
+            timer,
             reader: FrameReader::default(),
             arrived: VecDeque::new(),
             pending_responses: FuturesOrdered::new(),
             next_must_wait: false,
             next_may_exceed_limit: false,
             queued: None,
-            awaited_since: Instant::now(),
-            slice: TimeSlice::begin(),
-            last_activity: Instant::now(),
+            awaited_since: now,
+            slice: TimeSlice::begin_at(now),
+            last_activity: now,
             auth_deadline,
             closing: false,
             paused_until: None,
@@ -200,11 +228,13 @@ impl<'a> ActiveConnection<'a> {
             if self.pending_responses.is_empty() && (self.closing || is_idle) {
                 return if self.closing { Err(CloseReason::Refused) } else { Ok(()) };
             }
-            self.slice.yield_if_over().await;
+            let mut now = Instant::now();
+            if self.slice.is_over(now) {
+                self.slice.yield_if_over().await;
+                now = Instant::now();
+            }
             let limit = self.time_limit(session);
-            let began = Instant::now();
-            read_now = within(limit, self.wait(session, draining)).await?;
-            self.slice.extend(began.elapsed());
+            read_now = within(limit, self.wait(session, draining, now)).await?;
         }
     }
 
@@ -421,11 +451,13 @@ impl<'a> ActiveConnection<'a> {
         self.pending_responses.push_back(response.boxed());
     }
 
-    /// Waits for a response or for more requests. Returns true if there is something to read.
+    /// Waits for a response or for more requests. `since` is the current time. Returns true if there is
+    /// something to read.
     async fn wait(
         &mut self,
         session: &mut dyn AnySession,
         draining: &mut watch::Receiver<bool>,
+        since: Instant,
     ) -> Result<bool, CloseReason> {
         let idle = self.shared.limits.idle;
         let may_serve = self.may_serve_next(session);
@@ -435,7 +467,6 @@ impl<'a> ActiveConnection<'a> {
         // With several pending responses, wake up periodically: a later one may finish at any time, and then
         // holds response memory while it waits for the first.
         let several = self.pending_responses.len() > 1;
-        let since = Instant::now();
         let check = since + SLOW_AFTER;
         let expiry = self.last_activity + idle;
         let check = match may_read {
@@ -464,13 +495,14 @@ impl<'a> ActiveConnection<'a> {
                 self.send_ready(response).await?;
                 self.last_activity = Instant::now();
                 self.awaited_since = self.last_activity;
+                self.slice.extend(self.last_activity - since);
                 return Ok(false);
             }
             readable = self.transport.readable(missing), if may_read => {
                 readable?;
                 true
             }
-            () = sleep_until(check), if unfinished || !may_read || several => false,
+            () = wait_until(self.timer.as_mut(), check), if unfinished || !may_read || several => false,
             drains = interruption(draining), if !self.closing => {
                 if !drains {
                     return Err(CloseReason::Refused);
@@ -485,6 +517,7 @@ impl<'a> ActiveConnection<'a> {
             return Err(CloseReason::Peer);
         }
         let now = Instant::now();
+        self.slice.extend(now - since);
         // Close the connection if finished responses have waited too long behind an unfinished one, while
         // their budget is exhausted.
         let is_overdue = |kind: ResponseKind| {
@@ -531,5 +564,24 @@ async fn within<T>(
     match limit {
         None => step.await,
         Some(limit) => timeout_at(limit, step).await.unwrap_or(Err(CloseReason::Unauthenticated)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn postpones_the_timer_only_when_it_has_fired() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut timer = pin!(sleep(Duration::from_secs(10)));
+        assert!(wait_until(timer.as_mut(), at(20)).now_or_never().is_none());
+        assert_eq!(timer.deadline(), at(10));
+        // The clock is simulated. The deadlines are before the timer's, after it, and the same.
+        for seconds in [5, 20, 20] {
+            wait_until(timer.as_mut(), at(seconds)).await;
+            assert_eq!(start.elapsed().as_secs(), seconds);
+        }
     }
 }
