@@ -1,10 +1,12 @@
 """One run of a group of rows on one target: starts its brokers, scales its loads and records its values."""
 
+import json
 import os
+import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -79,11 +81,23 @@ class Brokers:
         time.sleep(seconds)
         return (self.cpu() - before) / seconds * 100
 
-    def load(self, command: str, **arguments) -> dict:
-        """Runs a command of the client. Adds the nodes' CPU seconds to its measurements, also per GB."""
-        before = self.cpu()
-        result = client.result(client.command(command, self.access | arguments))
-        result["cpu"] = self.cpu() - before
+    def load(self, command: str, after: Callable[[], object] = lambda: None, **arguments) -> dict:
+        """Runs a command of the client. Adds the nodes' CPU seconds to its measurements, also per GB.
+
+        If the client reports the end of its setup with `{}`, then `after` is called, and the CPU time counts from its
+        return. Commands that wait for the end of their input begin their load only then."""
+        line = client.command(command, self.access | arguments)
+        before, result = self.cpu(), {}
+        with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+            for printed in process.stdout:
+                if measured := json.loads(printed):
+                    result = measured | {"cpu": self.cpu() - before}
+                else:
+                    after()
+                    before = self.cpu()
+                    process.stdin.close()
+        if process.returncode:
+            raise subprocess.CalledProcessError(process.returncode, line)
         if "bytes" in result:
             result["cpu_per_gb"] = result["cpu"] / result["bytes"] * 1e9
         return result

@@ -4,6 +4,9 @@
 //! milliseconds unless their names say otherwise. Latency is measured from the time at which a record was
 //! *scheduled* to be sent, so that every record delayed by a stalled broker is counted (no coordinated
 //! omission).
+//!
+//! A command with a long setup first prints the line `{}`, so that the caller can leave the setup out of the
+//! broker's CPU time.
 
 mod args;
 mod baseline;
@@ -18,6 +21,7 @@ mod partitions;
 mod payloads;
 mod produce;
 mod requests;
+mod small_producers;
 mod tls;
 mod transactional_ids;
 mod transactions;
@@ -28,7 +32,8 @@ use args::Args;
 const USAGE: &str = "usage: ottla-bench COMMAND [key=value]... [-- PROGRAM ARGUMENT...]
   produce      brokers topic partitions size count acks producers [linger] [keys] [client settings]
   consume      brokers topic partitions size count [client settings]
-  latency      brokers topic size rate seconds acks [partitions] [warm]   does not count the first `warm` seconds
+  latency      brokers topic size rate seconds acks [partitions] [warm] [groups]   does not count the first `warm` seconds
+  small-producers brokers topic partitions producers rate seconds warm  sends single records over many connections
   mix          brokers topic partitions size rate batch seconds warm late  sends `rate` batches a second to three groups
   first-ack    brokers topic -- PROGRAM ARGUMENT...    starts PROGRAM, stops it after the first acknowledged record
   partitions   brokers topic partitions [replication] [topic settings]  creates a topic, waits for an ack on its last partition
@@ -40,6 +45,7 @@ const USAGE: &str = "usage: ottla-bench COMMAND [key=value]... [-- PROGRAM ARGUM
   tls          certificate ca                          measures the minimum cost of encryption and decryption
   requests     brokers topic count                     sends small Produce requests
   connections  brokers count                           holds idle connections until standard input ends
+`latency` and `small-producers` connect, print {}, and begin when standard input ends.
 Clients use TLS if ca=FILE names the certificate of the broker's CA.";
 
 fn main() -> Result<()> {
@@ -48,6 +54,7 @@ fn main() -> Result<()> {
         "produce" => produce::run(&args),
         "consume" => consume::run(&args),
         "latency" => latency::run(&args),
+        "small-producers" => small_producers::run(&args),
         "mix" => mix::run(&args),
         "transactions" => transactions::run(&args),
         "transactional-ids" => transactional_ids::run(&args),
