@@ -3,7 +3,7 @@
   scripts/bench                              one node, compared with Kafka
   scripts/bench cluster --publish            three nodes; writes the table into docs/benchmarks.md
   scripts/bench --against OLD --scale 0.2    this checkout against another binary, with a fifth of the load
-  scripts/bench --rows replication --targets ottla,always,kafka    the cost of ottla.acks.all.fsync=always
+  scripts/bench --rows latency --rounds 1    one group of rows, once
   scripts/bench cloud                        network disks, and a delay between nodes; needs root
   scripts/bench cloud --variant KEY=VALUE    adds a column for Ottla with this setting
   scripts/bench network --faults pause,kill  write downtime during these failures; needs root
@@ -24,12 +24,16 @@ import subprocess
 import sys
 from pathlib import Path
 
-from bench import client, publish, table
+from bench import client, publish, system, table
 from bench.rows import GROUPS, SUITES, network
 from bench.run import TARGETS, Run, Target, say
 from harness import settings
 from harness.disks.disk import NoDisks
+from harness.nodes.memory_limit import NoCgroups
 from harness.nodes.namespaces import NoNetwork
+
+#: The default number of rounds, and the minimum for published tables.
+_ROUNDS = 3
 
 
 def parse() -> argparse.Namespace:
@@ -38,7 +42,7 @@ def parse() -> argparse.Namespace:
     )
     parser.add_argument("suite", nargs="?", choices=[*SUITES, "limits"], default="node")
     parser.add_argument("--rows", type=some_of(GROUPS), help=f"groups of rows instead of a suite: {', '.join(GROUPS)}")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=_ROUNDS)
     parser.add_argument("--scale", type=float, default=1, help="multiplies the amounts and durations of loads")
     parser.add_argument("--faults", type=some_of(network.KINDS), help=f"for network: {', '.join(network.KINDS)}")
     parser.add_argument("--jobs", type=int, default=4, help="for network: clusters in parallel (default: 4)")
@@ -56,6 +60,8 @@ def parse() -> argparse.Namespace:
         parser.error(f"{args.against} is not a program. Name a binary of Ottla")
     if args.publish and (args.rows or args.faults or args.variant or args.scale != 1 or args.suite == "limits"):
         parser.error("--publish needs a whole suite of rows. Leave out --rows, --faults, --variant, --scale, limits")
+    if args.publish and args.rounds < _ROUNDS:
+        parser.error(f"--publish needs at least {_ROUNDS} rounds, so that each row has a spread. Leave out --rounds")
     if args.publish and not publish.commit():
         parser.error("--publish needs a new build of a commit. Commit the code, unset OTTLA_BIN and BENCH_SKIP_BUILD")
     return args
@@ -90,8 +96,8 @@ def measure(groups: list[str], targets: list[Target], args: argparse.Namespace, 
                 step = f"round {number}/{args.rounds}: {group}, {target.name}"
                 say(step)
                 try:
-                    GROUPS[group](Run(target, args.scale, number, seen, args.faults, args.jobs))
-                except (subprocess.SubprocessError, AssertionError, NoDisks, NoNetwork) as error:
+                    GROUPS[group](Run(target, args.scale, number, seen, args.faults, args.jobs, args.publish))
+                except (subprocess.SubprocessError, AssertionError, NoCgroups, NoDisks, NoNetwork) as error:
                     failures.append(f"{step}: {error}")
     return failures
 
@@ -109,6 +115,7 @@ def main() -> None:
     else:
         targets = [TARGETS[name] for name in args.targets or ("ottla", "kafka")]
     targets[1:1] = args.variant
+    system.allow_many_files()
     origin, seen = publish.origin(), {}
     # An interrupted run still stops its brokers and prints its results.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))

@@ -12,13 +12,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from bench import client, system
-from bench.table import Values
+from bench.table import Values, figure
 from harness import settings
 from harness.disks.disk import private_mounts
 from harness.disks.slow import CLOUD, SlowDisk
 from harness.nodes.broker import Broker
 from harness.nodes.certificates import CA, key_store, trust_store
 from harness.nodes.cluster import Cluster
+from harness.nodes.memory_limit import MemoryLimit, NoCgroups
 from harness.ports import free_port
 
 KAFKA_VERSION = os.environ.get("KAFKA_VERSION", settings.KAFKA_BROKER_VERSION)
@@ -33,6 +34,13 @@ JVM = {
 _ROUND_TRIP = 1
 #: The size of a cloud disk in MiB, at scale 1 and below.
 _DISK = 8192
+#: The memory limit of a node with a full page cache is the sum of these, in MiB: room for Kafka's JVM, and room for the
+#: records of one load at scale 1.
+_PROCESS_MEMORY, _CACHE_MEMORY = 1536, 1536
+#: A warm-up starts no further step after this many steps or seconds.
+_WARM_UP_STEPS, _WARM_UP_SECONDS = 12, 180
+#: The seconds for which a disk rests after a sync, because the device can still be busy with writes and discards.
+_REST = 10
 #: Properties with which the harness shortens the waits of tests. Benchmarks use the defaults.
 _FOR_TESTS = ("group.", "transaction.abort.", "share.coordinator.state.topic.num.partitions")
 
@@ -47,15 +55,16 @@ class Target:
     properties: dict[str, str] = field(default_factory=dict)
 
 
-TARGETS = {
-    "ottla": Target("ottla"),
-    "always": Target("always", properties={"ottla.acks.all.fsync": "always"}),
-    "kafka": Target("kafka", kind="kafka"),
-}
+TARGETS = {"ottla": Target("ottla"), "kafka": Target("kafka", kind="kafka")}
 
 
 def say(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
+
+
+def has_stopped_falling(costs: list[float]) -> bool:
+    """True if neither of the last two costs is 5% below the lowest earlier one. A single one could be noise."""
+    return len(costs) > 2 and min(costs[-2:]) > 0.95 * min(costs[:-2])
 
 
 class Brokers:
@@ -65,6 +74,8 @@ class Brokers:
         self.nodes = nodes
         #: The disk of each node, in a cloud.
         self.disks: list[SlowDisk] = []
+        #: The memory limit of each node in MiB, which includes its page cache.
+        self.memory_limit: int | None = None
         self.access = {"brokers": ",".join(node.bootstrap for node in nodes)}
 
     def cpu(self) -> float:
@@ -101,6 +112,29 @@ class Brokers:
         if "bytes" in result:
             result["cpu_per_gb"] = result["cpu"] / result["bytes"] * 1e9
         return result
+
+    def warm_up(self, step: Callable[[], object]) -> None:
+        """Repeats a fixed amount of work until Kafka's CPU time for it stops falling, because a JVM compiles the code
+        that it runs often. Ottla gets the work once."""
+        if self.nodes[0].target != "kafka":
+            step()
+            return
+        costs, deadline = [], time.monotonic() + _WARM_UP_SECONDS
+        while not has_stopped_falling(costs):
+            if len(costs) >= _WARM_UP_STEPS or time.monotonic() > deadline:
+                say("  the warm-up has reached its limit, so Kafka may not be warm")
+                break
+            before = self.cpu()
+            step()
+            costs.append(self.cpu() - before)
+        say(f"  CPU seconds of the warm-up's steps: {', '.join(map(figure, costs))}")
+
+    def fill_page_cache(self, topic: str, partitions: int = 1) -> None:
+        """Writes as much as the memory limit of a node, if it has one. Each node must have a replica of all
+        partitions."""
+        if self.memory_limit:
+            count = self.memory_limit * 1024
+            self.load("produce", topic=topic, partitions=partitions, size=1024, count=count, acks="all")
 
 
 class Single(Brokers):
@@ -149,6 +183,8 @@ class Run:
     faults: list[str] | None = None
     #: The number of clusters that get network failures in parallel.
     jobs: int = 1
+    #: Whether the values will be published, so that the run must fail if it cannot follow the method.
+    is_published: bool = False
 
     @property
     def is_kafka(self) -> bool:
@@ -161,6 +197,15 @@ class Run:
     def paced(self, rate: int, seconds: int, acks: str = "all") -> dict:
         """Returns the arguments of the client's command `latency`, for records of 1 KiB."""
         return dict(size=1024, rate=rate, acks=acks, seconds=self.scaled(seconds), warm=self.scaled(3))
+
+    def settle(self, brokers: Brokers) -> None:
+        """Lets the disks finish the work of earlier loads."""
+        for disk in brokers.disks:
+            disk.sync()
+        # A simulated disk has no work left after a sync.
+        if not brokers.disks:
+            system.sync()
+            time.sleep(self.scaled(_REST))
 
     def record(self, row: str, value: float) -> None:
         """Adds a value to a row. A group may measure a row several times."""
@@ -175,11 +220,22 @@ class Run:
         for quantile in quantiles:
             self.record(f"{name} acknowledged {quantile}, ms", result[f"ack_{quantile}"])
 
+    def record_end_to_end(self, name: str, result: dict, quantiles=("p50", "p99", "p999")) -> None:
+        for quantile in quantiles:
+            self.record(f"{name} end to end {quantile}, ms", result[f"e2e_{quantile}"])
+
     @contextmanager
     def single(
-        self, properties: dict[str, str] | None = None, tls=False, start=True, version=KAFKA_VERSION, cloud=False
+        self,
+        properties: dict[str, str] | None = None,
+        tls=False,
+        start=True,
+        version=KAFKA_VERSION,
+        cloud=False,
+        limited=False,
     ) -> Iterator[Single]:
-        """Yields one node with a new directory. In a `cloud`, it has a network disk."""
+        """Yields one node with a new directory. In a `cloud`, it has a network disk. A `limited` node has a
+        memory limit, for `fill_page_cache`."""
         with tempfile.TemporaryDirectory(prefix="bench-", dir=system.DIRECTORY) as directory:
             broker = Broker(directory, self.target.properties | (properties or {}), self.target.kind, version)
             broker.properties = {k: v for k, v in broker.properties.items() if not k.startswith(_FOR_TESTS)}
@@ -187,7 +243,7 @@ class Run:
             if tls:
                 node.use_tls()
             broker.write_config()
-            with self._owning(node, cloud):
+            with self._owning(node, cloud, limited):
                 if start:
                     broker.start()
                     node.load("probe", topic="probe", partition=0)
@@ -201,14 +257,16 @@ class Run:
         hosts: str | None = None,
         jvm=JVM,
         cloud=False,
+        limited=False,
     ) -> Iterator[tuple[Brokers, Cluster]]:
         """Yields three combined nodes with new directories. Topics have RF 3 and min.insync.replicas 2. In a
-        `cloud`, each node has a network disk and a host, and packets between the nodes are delayed."""
+        `cloud`, each node has a network disk and a host, and packets between the nodes are delayed. `limited` nodes
+        each have a memory limit, for `fill_page_cache`."""
         with tempfile.TemporaryDirectory(prefix="bench-", dir=system.DIRECTORY) as directory:
             overrides = self.target.properties | (properties or {})
             cluster = Cluster(directory, "3", self.target.kind, version, overrides, "ipv4" if cloud else hosts)
             nodes = Brokers(cluster.brokers)
-            with closing(cluster), self._owning(nodes, cloud, jvm):
+            with closing(cluster), self._owning(nodes, cloud, limited, jvm):
                 if cloud:
                     cluster.network.offload()
                     cluster.network.delay(_ROUND_TRIP / 2)
@@ -216,11 +274,13 @@ class Run:
                 yield nodes, cluster
 
     @contextmanager
-    def _owning(self, brokers: Brokers, cloud: bool, jvm=JVM) -> Iterator[None]:
-        """Gives the nodes the target's program and their disks, and kills them at the end."""
+    def _owning(self, brokers: Brokers, cloud: bool, limited: bool, jvm=JVM) -> Iterator[None]:
+        """Gives the nodes the target's program, their disks and their memory limits, and kills them at the end."""
         for node in brokers.nodes:
             node.binary, node.jvm = (str(self.target.binary),), jvm
-        with self._cloud_disks(brokers.nodes if cloud else []) as brokers.disks:
+        with self._cloud_disks(brokers.nodes if cloud else []) as brokers.disks, ExitStack() as limits:
+            if limited:
+                self._limit_memory(brokers, limits)
             try:
                 yield
             except Exception:
@@ -231,6 +291,17 @@ class Run:
                 for node in brokers.nodes:
                     if node.alive():
                         node.kill()
+
+    def _limit_memory(self, brokers: Brokers, limits: ExitStack) -> None:
+        megabytes = _PROCESS_MEMORY + self.scaled(_CACHE_MEMORY)
+        try:
+            for node in brokers.nodes:
+                limits.enter_context(closing(MemoryLimit(megabytes))).apply(node)
+            brokers.memory_limit = megabytes
+        except NoCgroups as error:
+            if self.is_published:
+                raise
+            say(f"  the page cache will not be full, because {error}")
 
     @contextmanager
     def _cloud_disks(self, nodes: list[Broker]) -> Iterator[list[SlowDisk]]:

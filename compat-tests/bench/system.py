@@ -3,6 +3,7 @@
 import os
 import platform
 import re
+import resource
 import select
 import signal
 import subprocess
@@ -37,6 +38,17 @@ def kill(pid: int, number: int = signal.SIGKILL) -> None:
 def stolen() -> float:
     """Returns the CPU steal time in seconds, which the host has given to other virtual machines."""
     return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
+
+
+def sync() -> None:
+    """Writes the dirty pages of the file system that has the data directories."""
+    subprocess.run(["sync", "--file-system", DIRECTORY], check=True)
+
+
+def allow_many_files() -> None:
+    """Raises the limit of open files to its maximum, also for the processes that start later."""
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
 def drop_caches() -> bool:

@@ -30,11 +30,12 @@ def mix(run: Run) -> None:
         for topic in ("backlog", "mix"):
             _create(nodes, cluster, topic, _PARTITIONS)
         _fill_table(run, nodes, cluster)
+        _warm_up(run, nodes, cluster)
         _produce(run, nodes, "backlog", _BACKLOG // 2)
         run.record_throughput("produce at full speed", _produce(run, nodes, "backlog", _BACKLOG // 2))
-        # A JVM compiles the code that is called often, so the warm-up has more and smaller batches. It also lasts until
-        # Ottla has to verify the backlog again before it serves it.
-        nodes.load("mix", **_paced(rate=100, batch=10, seconds=run.scaled(VERIFY_INTERVAL - 5), warm=0, late=1))
+        if not run.is_kafka:
+            # After this time, Ottla has to verify the backlog again before it serves it.
+            time.sleep(run.scaled(VERIFY_INTERVAL))
         for disk in nodes.disks:
             disk.forget("backlog-*/*.log")
             disk.forget("table-*/*.log")
@@ -44,6 +45,17 @@ def mix(run: Run) -> None:
 def _create(nodes: Brokers, cluster: Cluster, topic: str, count: int, config: dict | None = None) -> None:
     nodes.load("partitions", topic=topic, partitions=count, replication=3, **(config or {}))
     view.until_whole(cluster, topic, count)
+
+
+def _warm_up(run: Run, nodes: Brokers, cluster: Cluster) -> None:
+    """A JVM compiles the code that is called often, so this mix has more and smaller batches than the measured one."""
+    _create(nodes, cluster, "warm", 3)
+
+    def step() -> None:
+        nodes.load("produce", topic="warm", partitions=3, count=run.scaled(50_000), **_LZ4)
+        nodes.load("mix", **_paced(rate=100, batch=10, seconds=run.scaled(15), warm=0, late=1))
+
+    nodes.warm_up(step)
 
 
 def _produce(run: Run, nodes: Brokers, topic: str, count: int) -> dict:
@@ -85,8 +97,7 @@ def _measure_mix(run: Run, nodes: Brokers) -> None:
         result, compacted = json.loads(printed), compacting.result()
         used = nodes.cpu() - used
     run.record_latency("mix:", result, ("p50", "p99"))
-    for quantile in ("p50", "p99"):
-        run.record(f"mix: end to end {quantile}, ms", result[f"e2e_{quantile}"])
+    run.record_end_to_end("mix:", result, ("p50", "p99"))
     run.record("mix: backlog reader, MB/s", backlog["mb_per_s"])
     run.record("mix: compaction ends after, s", compacted)
     run.record("mix: CPU-s/GB written or read", used / (result["bytes"] + backlog["bytes"]) * 1e9)

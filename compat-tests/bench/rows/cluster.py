@@ -1,8 +1,8 @@
 """Benchmarks of three nodes with replication factor 3. CPU time and memory are the sums of all nodes."""
 
-import os
 import time
 
+from bench.rows.node import SMALL_BATCHES
 from bench.run import Brokers, Run
 from harness.nodes import view
 from harness.nodes.cluster import Cluster
@@ -14,11 +14,16 @@ _PATIENCE = 1200
 
 def three_nodes(run: Run) -> None:
     """Measures a producer with acks=all at full speed and at fixed rates, and then the idle nodes."""
-    with run.three() as (nodes, cluster):
-        _warm_up(run, nodes, cluster)
-        _create(nodes, cluster, "full", 3)
+    with run.three(limited=True) as (nodes, cluster):
+        for topic in ("warm", "full"):
+            _create(nodes, cluster, topic, 3)
+        nodes.fill_page_cache("warm", 3)
+        _warm_up(run, nodes, "warm", 3, rate=500)
+        # The nodes share one disk. Its next sync would stall the controllers, and slow down the measured load.
+        run.settle(nodes)
         result = nodes.load("produce", topic="full", partitions=3, size=1024, acks="all", count=run.scaled(1_000_000))
         run.record_throughput("three nodes, RF 3 acks=all 1 KiB", result)
+        run.settle(nodes)
         # Kafka can also handle the lower rate easily.
         for rate in (200, 500):
             result = nodes.load("latency", topic=f"paced-{rate}", **run.paced(rate, 20))
@@ -28,27 +33,29 @@ def three_nodes(run: Run) -> None:
         run.record("three nodes idle: CPU, %", nodes.idle_percent(run.scaled(20)))
 
 
-def replication(run: Run) -> None:
-    """Measures acks=all with 1 and with 100 partitions. Each row is measured twice."""
-    names = {1: "RF 3 acks=all, 1 partition", 100: "RF 3 acks=all, 100 partitions"}
-    with run.three() as (nodes, cluster):
+def always(run: Run) -> None:
+    """Measures `ottla.acks.all.fsync=always` on cloud disks, beside a Kafka that does not sync. A variant with another
+    value of the setting overrides it."""
+    names = {1: "fsync=always, 1 partition", 100: "fsync=always, 100 partitions"}
+    with run.three({"ottla.acks.all.fsync": "always"} | run.target.properties, cloud=True) as (nodes, cluster):
         for count in names:
             _create(nodes, cluster, f"over-{count}", count)
-        _warm_up(run, nodes, cluster)
-        # Latencies come first, so that the disk has nothing left to write from other loads.
-        for count in [*names] * 2:
+        _warm_up(run, nodes, "over-100", 100, rate=200)
+        run.settle(nodes)
+        for count, name in names.items():
             # Kafka falls behind at 200 records per second on two slow processors.
-            result = nodes.load("latency", topic=f"over-{count}", partitions=count, **run.paced(50, 10))
-            name = f"{names[count]}, 50/s x 1 KiB"
-            run.record_latency(name, result, ("p50", "p99"))
-            run.record(f"{name}: CPU per record, us", result["cpu"] / result["records"] * 1e6)
-        # Kafka gets faster during the first three loads of each kind.
-        for turn, count in enumerate([*names] * (5 if run.is_kafka else 2), -6 if run.is_kafka else 0):
-            records = dict(partitions=count, size=1024, acks="all", count=run.scaled(300_000))
-            result = nodes.load("produce", topic=f"over-{count}", **records)
-            if turn >= 0:
-                run.record_throughput(f"{names[count]}, 1 KiB", result)
-            os.sync()
+            result = nodes.load("latency", topic=f"over-{count}", partitions=count, **run.paced(100, 20))
+            run.record_latency(f"{name}, 100/s x 1 KiB", result, ("p50", "p99"))
+        large = dict(size=1024, acks="all", count=run.scaled(400_000))
+        small = dict(SMALL_BATCHES, size=1024, count=run.scaled(50_000))
+        loads = {
+            f"{names[1]}, batches of 16 kB": dict(small, topic="over-1"),
+            f"{names[1]}, 1 KiB": dict(large, topic="over-1"),
+            f"{names[100]}, 1 KiB": dict(large, topic="over-100", partitions=100),
+        }
+        for name, arguments in loads.items():
+            run.settle(nodes)
+            run.record_throughput(name, nodes.load("produce", **arguments))
 
 
 def _create(nodes: Brokers, cluster: Cluster, topic: str, count: int) -> None:
@@ -56,16 +63,17 @@ def _create(nodes: Brokers, cluster: Cluster, topic: str, count: int) -> None:
     view.until_whole(cluster, topic, count)
 
 
-def _warm_up(run: Run, nodes: Brokers, cluster: Cluster) -> None:
-    """Lets the JVMs compile the code for large and for small requests."""
-    _create(nodes, cluster, "warm", 3)
-    nodes.load("produce", topic="warm", partitions=3, size=1024, acks="all", count=run.scaled(600_000))
-    if run.is_kafka:
-        # A JVM compiles a method after 15,000 calls, whatever the scale is. Its compilers then work for a while.
-        nodes.load("latency", topic="warm", partitions=3, size=1024, rate=300, acks="all", seconds=80, warm=1)
-        until("the JVMs to compile their code", lambda: nodes.idle_percent(2) < 30, _PATIENCE)
-    # The nodes share one disk. Its next sync would stall the controllers, and slow down the measured load.
-    os.sync()
+def _warm_up(run: Run, nodes: Brokers, topic: str, partitions: int, rate: int) -> None:
+    """Lets the JVMs compile the code for large and for small requests. `rate` is in single records per second."""
+    records = dict(topic=topic, partitions=partitions, size=1024)
+
+    def step() -> None:
+        nodes.load("produce", acks="all", count=run.scaled(80_000), **records)
+        nodes.load("produce", count=run.scaled(20_000), **records, **SMALL_BATCHES)
+        if run.is_kafka:
+            nodes.load("latency", rate=rate, acks="all", seconds=run.scaled(15), warm=0, **records)
+
+    nodes.warm_up(step)
 
 
 def many_partitions(run: Run) -> None:

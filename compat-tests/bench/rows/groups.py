@@ -3,7 +3,6 @@
 import asyncio
 import multiprocessing
 import random
-import resource
 import statistics
 import time
 from collections.abc import Iterator
@@ -54,8 +53,6 @@ def _toggle(node: Single, client: str, repeats: int) -> dict[str, list[float]]:
 
 def large_group(run: Run) -> None:
     """Measures 1000 members on 10,000 partitions: rebalances, idle heartbeats, and another group's latency."""
-    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     with run.single() as node:
         asyncio.run(_large_group(run, node))
 

@@ -13,6 +13,9 @@ FLUSH_INTERVAL = 30
 VERIFY_INTERVAL = 30
 #: By default, librdkafka pauses for a second whenever its queue is full.
 EAGER = {"fetch.queue.backoff.ms": 10}
+#: The limits of the Java producer's defaults. Idempotence stays off, because librdkafka then sends a partition's next
+#: batch only when fewer than five of its records, rather than requests, are in flight.
+SMALL_BATCHES = {"acks": "all", "batch.size": 16384, "max.in.flight": 5}
 
 
 def start(run: Run) -> None:
@@ -44,16 +47,27 @@ def idle_connections(run: Run, node: Single, name: str) -> None:
 
 
 def warm_up(run: Run, node: Single) -> None:
-    """Warms up the JVM, which compiles frequently used code during the first gigabytes. Ottla gets the same load."""
-    node.load("produce", topic="warm", size=1024, count=run.scaled(2_000_000), acks=1)
+    """Fills the page cache, and warms up the JVM with large and small batches and with a consumer."""
+    node.fill_page_cache("filler")
+    records = dict(topic="warm", size=1024, count=run.scaled(150_000))
+
+    def step() -> None:
+        node.load("produce", acks=1, **records)
+        node.load("produce", **records, **SMALL_BATCHES)
+        node.load("produce", topic="warm-100b", size=100, count=run.scaled(500_000), acks=1)
+        node.load("consume", **records, **EAGER)
+
+    node.warm_up(step)
 
 
 def throughput(run: Run) -> None:
-    """Measures producers and a consumer at full speed."""
-    large, small = dict(size=1024, count=run.scaled(1_500_000)), dict(size=100, count=run.scaled(6_000_000))
+    """Measures producers and a consumer at full speed. The page cache is full, as on any broker that has run for a
+    while. Otherwise a virtual machine would mostly measure the first use of its memory."""
+    large, small = dict(size=1024, count=run.scaled(1_000_000)), dict(size=100, count=run.scaled(4_000_000))
     loads = {
         "1 KiB acks=1": dict(large, topic="p1", acks=1),
         "1 KiB acks=all": dict(large, topic="pall", acks="all"),
+        "1 KiB acks=all, batches of 16 kB": dict(SMALL_BATCHES, topic="p16k", size=1024, count=run.scaled(300_000)),
         "1 KiB acks=1, 8 producers": dict(large, topic="p8", acks=1, producers=8),
         "100 B acks=1": dict(small, topic="p100b", acks=1),
     }
@@ -62,7 +76,7 @@ def throughput(run: Run) -> None:
         for name, records in (("1 KiB", large), ("100 B", small)):
             many = dict(records, topic=f"many{records['size']}-{linger}", acks=1, partitions=100, linger=linger)
             loads[f"{name}, 100 partitions, linger {linger} ms"] = many
-    with run.single() as node:
+    with run.single(limited=True) as node:
         warm_up(run, node)
         for name, arguments in loads.items():
             if "partitions" in arguments:
@@ -87,26 +101,32 @@ def first_read(run: Run, cloud: bool = False) -> None:
     """
     records = dict(size=1024, count=run.scaled(500_000))
     with run.single({"ottla.log.scrub.bytes.per.second": "0"}, cloud=cloud) as node:
-        for topic in ("warm", "fresh"):
-            node.load("produce", topic=topic, acks=1, **records)
-            time.sleep(2)
-            before = system.read_from_disks(node.broker.pid)
-            result = node.load("consume", topic=topic, **records, **EAGER)
+        node.load("produce", topic="warm", acks=1, **records)
+        node.warm_up(lambda: node.load("consume", topic="warm", **records, **EAGER))
+        node.load("produce", topic="fresh", acks=1, **records)
+        time.sleep(2)
+        before = system.read_from_disks(node.broker.pid)
+        result = node.load("consume", topic="fresh", **records, **EAGER)
         name = ("one node: " if cloud else "") + "first read of fresh records, 2 s late"
         run.record_throughput(name, result)
         run.record(f"{name}: read from the disk, MB", (system.read_from_disks(node.broker.pid) - before) / 1e6)
 
 
 def latency(run: Run) -> None:
-    """Measures a producer with a fixed rate, and its consumer."""
+    """Measures a producer with a fixed rate and its consumer: on a settled disk, and right after a bulk load."""
+    name, paced = "1000/s x 1 KiB acks=all", run.paced(1000, 20)
     with run.single() as node:
-        if run.is_kafka:
-            node.load("latency", topic="warm", **run.paced(2000, 10))
-        result, name = node.load("latency", topic="paced", **run.paced(1000, 20)), "1000/s x 1 KiB acks=all"
+        bulk = lambda count: node.load("produce", topic="bulk", size=1024, count=run.scaled(count), acks=1)
+        bulk(100_000)
+        node.warm_up(lambda: node.load("latency", topic="warm", **run.paced(2000, 5) | {"warm": 0}))
+        run.settle(node)
+        result = node.load("latency", topic="paced", **paced)
         run.record_latency(name, result)
-        for quantile in ("p50", "p99", "p999"):
-            run.record(f"{name} end to end {quantile}, ms", result[f"e2e_{quantile}"])
+        run.record_end_to_end(name, result)
         run.record(f"{name}: CPU per record, us", result["cpu"] / result["records"] * 1e6)
+        result = node.load("latency", after=lambda: bulk(500_000), topic="paced", **paced | {"warm": 0})
+        run.record_latency(f"{name} after a bulk load,", result, ("p50", "p99"))
+        run.record_end_to_end(f"{name} after a bulk load,", result, ("p50", "p99"))
 
 
 def rolls(run: Run) -> None:

@@ -14,8 +14,8 @@ _LITERAL, _PREFIXED = 3, 4
 
 def tls(run: Run) -> None:
     """Measures clients with TLS, and a bare thread that encrypts and decrypts with Ottla's library."""
-    records = dict(topic="tls", size=1024, count=run.scaled(1_500_000))
-    with run.single(tls=True) as node:
+    records = dict(topic="tls", size=1024, count=run.scaled(1_000_000))
+    with run.single(tls=True, limited=True) as node:
         warm_up(run, node)
         run.record_throughput("TLS, produce 1 KiB acks=1", node.load("produce", acks=1, **records))
         run.record_throughput("TLS, consume 1 KiB", node.load("consume", **records))

@@ -11,7 +11,7 @@ def commits(run: Run) -> None:
     count = run.scaled(1000)
     with run.single() as node:
         node.load("partitions", topic="sales", partitions=3)
-        node.load("transactions", count=count, **_SALES)
+        node.warm_up(lambda: node.load("transactions", count=count, **_SALES))
         for pause, name in ((0, "one after the other"), (20, "after pauses of 20 ms")):
             result = node.load("transactions", count=count, pause=pause, **_SALES)
             for quantile in ("p50", "p99"):

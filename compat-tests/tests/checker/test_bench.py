@@ -1,0 +1,16 @@
+"""The rule with which `scripts/bench` ends Kafka's warm-up."""
+
+import pytest
+from bench.run import has_stopped_falling
+
+pytestmark = pytest.mark.only("ottla", reason="the test needs no broker, so one run is enough")
+
+
+@pytest.mark.parametrize("costs", [[], [3, 3], [8, 5, 3], [8, 5, 5], [8, 5, 5.2, 4], [8, 5, 4, 5.2]])
+def test_warm_up_continues_when_one_of_the_last_two_steps_was_cheaper(costs):
+    assert not has_stopped_falling(costs)
+
+
+@pytest.mark.parametrize("costs", [[3, 3, 3], [8, 3, 2.9, 2.9], [8, 3, 4, 3.5]])
+def test_warm_up_ends_when_two_steps_save_less_than_five_percent(costs):
+    assert has_stopped_falling(costs)
