@@ -4,6 +4,7 @@ values."""
 from functools import partial
 
 from bench.rows import (
+    clients,
     cloud,
     cluster,
     compaction,
@@ -12,6 +13,7 @@ from bench.rows import (
     network,
     node,
     partitions,
+    perf_tools,
     queues,
     schemas,
     security,
@@ -27,6 +29,8 @@ GROUPS = {
     "throughput": node.throughput,
     "first-read": node.first_read,
     "latency": node.latency,
+    "perf-tools": perf_tools.with_defaults,
+    "many-groups": clients.many_groups,
     "rolls": node.rolls,
     "partitions": partitions.thousand,
     "many-partitions": partitions.hundred_thousand,
@@ -49,6 +53,8 @@ GROUPS = {
     "cloud-failover": syncs.failover,
     "cloud-first-read": partial(node.first_read, cloud=True),
     "cloud-syncs": syncs.one_node,
+    "cloud-perf-tools": partial(perf_tools.with_defaults, cloud=True),
+    "cloud-small-producers": clients.small_producers,
     "cloud-always": cluster.always,
     "idle-partitions": sessions.idle_partitions,
     "network": network.outages,
@@ -63,13 +69,15 @@ GROUPS = {
 
 #: The groups of each table in docs/benchmarks.md.
 SUITES = {
-    "node": ["start", "idle", "throughput", "first-read", "latency", "partitions"],
+    "node": ["start", "idle", "throughput", "first-read", "latency", "perf-tools", "many-groups", "partitions"],
     "cluster": ["cluster", "cluster-partitions"],
     "cloud": [
         "cloud-mix",
         "cloud-failover",
         "cloud-first-read",
         "cloud-syncs",
+        "cloud-perf-tools",
+        "cloud-small-producers",
         "cloud-always",
         "idle-partitions",
     ],
