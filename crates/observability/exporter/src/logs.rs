@@ -8,10 +8,11 @@ use ottla_replica_manager::{CleanerStatus, DirStatus, DiskCall, ReplicaManager};
 /// known.
 type DirMetric = (&'static str, &'static str, fn(&DirStatus) -> Option<f64>);
 
-const OF_DIRS: [DirMetric; 10] = [
+const OF_DIRS: [DirMetric; 11] = [
     ("size_bytes", "Size of the volume", |dir| dir.space.map(|(total, _)| total as f64)),
     ("free_bytes", "Free space of the volume", |dir| dir.space.map(|(_, free)| free as f64)),
     ("full", "1 if writes are refused because the disk is full", |dir| Some(dir.is_full.into())),
+    ("journal_bytes", "Bytes of the journal that are in use", |dir| Some(dir.journal_bytes as f64)),
     ("hung", "1 if the disk is unresponsive", |dir| Some(dir.hangs.into())),
     ("scrub_progress_ratio", "Verified fraction of the latest scrub pass", |dir| Some(dir.scrub_progress)),
     ("scrubbed_bytes_total", "Bytes that the scrub has verified", |dir| Some(dir.scrubbed_bytes as f64)),

@@ -15,7 +15,10 @@ use std::{
     collections::HashMap,
     hash::{BuildHasher, RandomState},
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock, Weak},
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
 
 use ottla_service::Alarm;
@@ -39,6 +42,9 @@ pub(crate) struct Journal<L> {
     path: PathBuf,
     id: u64,
     writer: Mutex<Writer<L>>,
+    /// A copy of [`Space::live_bytes`] for metrics, which must not wait for `writer` while the disk hangs.
+    /// Changes only under that lock.
+    live_bytes: AtomicUsize,
     progress: Mutex<Progress>,
     progress_changed: Condvar,
     /// Buffers of earlier frames. There is one for each thread that has written at the same time.
@@ -81,6 +87,7 @@ impl<L> Journal<L> {
             path: dir.join(names::JOURNAL),
             id,
             writer: Mutex::new(writer),
+            live_bytes: AtomicUsize::new(0),
             progress: Mutex::new(Progress { confirmed: first_live, has_failed: false }),
             progress_changed: Condvar::new(),
             builders: Mutex::default(),
@@ -140,7 +147,7 @@ impl<L> Journal<L> {
 
     /// Returns the size of the part of the file that cannot be reused before a checkpoint, in bytes.
     pub(crate) fn live_bytes(&self) -> usize {
-        self.writer.lock().space.live_bytes()
+        self.live_bytes.load(Ordering::Relaxed)
     }
 
     /// Passes the logs that have live entries to `sync`, and releases these entries if it returns true.
@@ -166,6 +173,7 @@ impl<L> Journal<L> {
         let mut writer = self.writer.lock();
         if is_released {
             writer.space.release(first_live);
+            self.live_bytes.store(writer.space.live_bytes(), Ordering::Relaxed);
         }
         if is_synced {
             writer.logs.retain(|_, (_, newest)| *newest >= next_number);
@@ -227,6 +235,7 @@ impl<L> OpenFrame<'_, L> {
             writer.next_number += 1;
             writer.space.take(number, builder.padded_len())
         });
+        journal.live_bytes.store(writer.space.live_bytes(), Ordering::Relaxed);
         drop(writer);
         before_write();
         let is_written = position.is_none_or(|position| {

@@ -49,6 +49,8 @@ pub struct DirStatus {
     pub space: Option<(u64, u64)>,
     /// True if producers are refused because the disk is full.
     pub is_full: bool,
+    /// Bytes of the journal that are in use, in steps of 1 MiB.
+    pub journal_bytes: usize,
     /// True if the disk is [`DiskState::Hung`] or still [`DiskState::Recovering`] from a hang. A disk that is
     /// only [`DiskState::Stalled`] does not count.
     pub hangs: bool,
@@ -78,6 +80,7 @@ impl DirStatus {
             path: dir.path().to_path_buf(),
             space: dir.space().measured(),
             is_full: !dir.space().accepts_producer_appends(),
+            journal_bytes: dir.storage.journal_bytes(),
             hangs: dir.hangs(),
             slow_calls: DiskCall::ALL.map(|call| (call, dir.activity.slow.totals(call))),
             scrub_progress: f64::from_bits(counts.progress.load(Ordering::Relaxed)),

@@ -90,7 +90,7 @@ impl LogDir {
         self.shared.journal.needs_checkpoint()
     }
 
-    /// Returns how many bytes of the journal are in use, in steps of 1 MiB.
+    /// Returns how many bytes of the journal are in use, in steps of 1 MiB. Never waits for the disk.
     #[must_use]
     pub fn journal_bytes(&self) -> usize {
         self.shared.journal.live_bytes()

@@ -178,6 +178,7 @@ fn syncs_the_segment_while_the_journal_is_full() {
     let journaled = (0..1_000).take_while(|_| broker.produce(0, 120_000)).count();
     assert!(journaled < 1_000 && broker.dir().journal_needs_checkpoint());
     assert!(fs::metadata(broker.journal()).expect("is there").len() <= BLOCK + (64 << 20));
+    assert!(broker.dir().journal_bytes() >= journaled * 120_000);
     broker.checkpoint_journal();
     assert_eq!((broker.dir().journal_bytes(), broker.dir().journal_needs_checkpoint()), (0, false));
     assert!(broker.produce(0, 100));
