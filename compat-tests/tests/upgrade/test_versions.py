@@ -64,7 +64,7 @@ def test_no_log_dir_changes_when_one_has_another_format(new_broker, tmp_path):
     assert broker.terminate() == 0
     broker.properties["log.dirs"] = f"{first},{added},{other}"
     broker.write_config()
-    for number in ("2", "0"):
+    for number in ("3", "0"):
         (other / NUMBER).write_text(f"{number} {crc32c.crc32c(number.encode()):08x}\n")
         before = state(first.parent)
         assert broker.spawn().wait(settings.PATIENCE) == 1

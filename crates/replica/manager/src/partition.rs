@@ -375,7 +375,7 @@ impl Replica {
             return PendingAck::DONE;
         }
         let pending = AckState::new(1);
-        location.dir.syncer.sync(Arc::clone(&location.reader), end, Arc::clone(&pending));
+        location.dir.syncer.sync(Arc::clone(&location.reader), Arc::clone(&pending));
         PendingAck(Some(pending))
     }
 

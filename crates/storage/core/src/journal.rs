@@ -41,6 +41,9 @@ pub const BLOCK: usize = 4 << 10;
 /// Size in bytes of the units in which the file grows and its space is reused.
 pub const CHUNK: usize = 1 << 20;
 
+/// No journal reaches this frame number, so a higher one is corrupt, and counting on cannot overflow.
+const MAX_FRAME_NUMBER: u64 = 1 << 62;
+
 /// Returns the position of a chunk in the file.
 #[must_use]
 pub const fn chunk_position(chunk: usize) -> u64 {

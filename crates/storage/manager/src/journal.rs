@@ -27,7 +27,7 @@ use ottla_types::Offset;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use self::file::JournalFile;
-use crate::{disk::space::space, error::StorageError, names};
+use crate::{disk::space::space, error::StorageError, names, store::format};
 
 mod file;
 pub(crate) mod replay;
@@ -104,7 +104,11 @@ impl<L> Journal<L> {
     /// its journal means that records were lost.
     pub(crate) fn new_key(&self, segment: Offset) -> Result<LogKey, StorageError> {
         let mut writer = self.writer.lock();
+        if self.progress.lock().has_failed {
+            return Err(StorageError::EarlierWriteFailed { path: self.path.clone() });
+        }
         if writer.file.is_none() {
+            format::require_journal(self.path.parent().expect("the journal is in a directory"))?;
             let first_live = writer.next_number;
             let file = JournalFile::create(&self.path, Header { id: self.id, first_live })?;
             let (volume, _) = space(&self.path)?;

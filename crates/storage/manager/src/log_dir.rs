@@ -88,19 +88,12 @@ impl LogDir {
         reserve::free(&path)?;
         let store = corruption::open_or_replace(&path, clock.wall().0)?;
         let StartupState { last_shutdown, broker_epoch } = clean_shutdown::begin(&path, &store)?;
-        format::write_if_missing(&path);
         let losses = loss::read_all(&store)?;
         let kafka_checkpoints = dir_state::read_kafka_checkpoints(&path)?;
         let files = FileCache::new(options.max_open_files);
         let sync_failure = SyncFailureFlag::new(lock, last_shutdown == LastShutdown::KafkaUncleanOrUnknown);
-        let was_clean = last_shutdown.was_clean();
-        let replay = Replay {
-            dir: &path,
-            was_clean,
-            store: &store,
-            sync_failure: &sync_failure,
-            threads: files.max_threads(),
-        };
+        let replay =
+            Replay { dir: &path, store: &store, sync_failure: &sync_failure, threads: files.max_threads() };
         let shared = SharedDir {
             journal: Journal::new(&path, journal.replay(&replay)?),
             cleaned_file: Mutex::new(CleanedFile {
@@ -138,6 +131,7 @@ impl LogDir {
             sync_failure,
         };
         let dir = Self { shared: Arc::new(shared) };
+        format::reset(dir.path());
         dir.reserve_for_shutdown();
         Ok(dir)
     }
@@ -190,7 +184,7 @@ impl LogDir {
     /// True if the last broker that used the directory, Ottla or Kafka, shut down cleanly.
     #[must_use]
     pub fn was_clean(&self) -> bool {
-        self.shared.last_shutdown.was_clean()
+        matches!(self.shared.last_shutdown, LastShutdown::Clean | LastShutdown::KafkaClean)
     }
 
     /// Returns the broker epoch from the last clean shutdown (KIP-966), or `None` if the last run did not end
@@ -354,6 +348,7 @@ impl LogDir {
         self.sync_logs()?;
         self.checkpoint_journal(self.max_threads(), &|| false)?;
         self.shared.journal.close();
+        format::reset(self.path());
         self.open_logs().iter().for_each(LogReader::mark_dirty);
         self.checkpoint()?;
         self.write_kafka_checkpoints()?;

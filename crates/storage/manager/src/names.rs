@@ -116,6 +116,11 @@ pub(crate) const DIR_KEY: &[u8] = b"d";
 /// Key of the copy of the journal's header.
 pub(crate) const JOURNAL_HEADER_KEY: &[u8] = b"j";
 
+/// Key of the entry that records that the journal's entries with this nonce could not be replayed.
+pub(crate) fn unreplayed_key(nonce: u64) -> Vec<u8> {
+    [b"k".as_slice(), &nonce.to_be_bytes()].concat()
+}
+
 /// Key of the scrub's progress.
 pub(crate) const SCRUB_KEY: &[u8] = b"r";
 

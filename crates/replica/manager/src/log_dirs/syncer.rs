@@ -13,7 +13,7 @@ use std::{
 
 use ottla_service::Thread;
 use ottla_storage::{LogDir, LogReader, StorageError};
-use ottla_types::{ErrorCode, Offset};
+use ottla_types::ErrorCode;
 use parking_lot::{Condvar, Mutex};
 
 use super::slow_calls::{DiskCall, SlowCalls};
@@ -31,15 +31,25 @@ const TIME_PER_JOURNAL_WRITE: Duration = Duration::from_micros(500);
 struct Waiter {
     /// Counts the waiters in the order of their arrival.
     ticket: u64,
-    up_to: Offset,
     pending: Arc<AckState>,
+}
+
+/// What will serve the newest waiters of a log.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Plan {
+    /// A write to the journal that has already begun, if there are any waiters.
+    #[default]
+    Nothing,
+    /// The log is in `for_journal`.
+    Journal,
+    /// The log is in `for_segments`, or its segments are being synced.
+    Segments,
 }
 
 #[derive(Default)]
 struct LogWaiters {
     waiters: VecDeque<Waiter>,
-    /// True while the log is in one of the two queues, or its segments are being synced.
-    is_scheduled: bool,
+    plan: Plan,
 }
 
 /// Work for one thread, which serves the waiters that arrived before it began.
@@ -84,23 +94,36 @@ impl Queue {
         Some(Job::SyncSegments(log))
     }
 
-    /// Marks a log as scheduled. Returns false if it already is, or has no waiters.
-    fn schedule(&mut self, log: &Arc<LogReader>) -> bool {
-        self.logs.get_mut(&address(log)).is_some_and(|log| !std::mem::replace(&mut log.is_scheduled, true))
+    /// Queues a log for the journal, unless it has no waiters or they will be served anyway.
+    fn schedule_journal(&mut self, log: Arc<LogReader>) {
+        if let Some(entry) = self.logs.get_mut(&address(&log)).filter(|entry| entry.plan == Plan::Nothing) {
+            entry.plan = Plan::Journal;
+            self.for_journal.push(log);
+        }
+    }
+
+    /// Queues logs for syncs of their segments. That also applies to those that new waiters have queued for
+    /// the journal again, because a busy log would otherwise never get its sync.
+    fn schedule_segments(&mut self, logs: Vec<Arc<LogReader>>) {
+        for log in logs {
+            if let Some(entry) =
+                self.logs.get_mut(&address(&log)).filter(|entry| entry.plan != Plan::Segments)
+            {
+                entry.plan = Plan::Segments;
+                self.for_segments.push_back(log);
+            }
+        }
+        self.for_journal.retain(|log| self.logs[&address(log)].plan == Plan::Journal);
     }
 
     fn unschedule(&mut self, log: &Arc<LogReader>) {
-        self.update(log, |log| log.is_scheduled = false);
+        self.update(log, |log| log.plan = Plan::Nothing);
     }
 
-    /// Moves the waiters to `served` that arrived before `ticket`, or whose records are durable anyway. The
-    /// offsets alone would not do, because the log may have been truncated.
+    /// Moves the waiters that arrived before `ticket` to `served`.
     fn take_served(&mut self, log: &Arc<LogReader>, ticket: u64, served: &mut Vec<Waiter>) {
-        let durable_end = log.durable_end();
         self.update(log, |LogWaiters { waiters, .. }| {
-            let is_served = |waiter: &&Waiter| waiter.ticket < ticket || waiter.up_to <= durable_end;
-            let count = waiters.iter().take_while(is_served).count();
-            served.extend(waiters.drain(..count));
+            served.extend(waiters.drain(..waiters.partition_point(|waiter| waiter.ticket < ticket)));
         });
     }
 
@@ -108,7 +131,7 @@ impl Queue {
     fn update(&mut self, log: &Arc<LogReader>, change: impl FnOnce(&mut LogWaiters)) {
         let Some(entry) = self.logs.get_mut(&address(log)) else { return };
         change(entry);
-        if entry.waiters.is_empty() && !entry.is_scheduled {
+        if entry.waiters.is_empty() && entry.plan == Plan::Nothing {
             self.logs.remove(&address(log));
         }
     }
@@ -149,22 +172,21 @@ impl Syncer {
         Ok(Self { shared })
     }
 
-    /// Completes a step of `pending` once all records before `up_to` are durable.
-    pub(crate) fn sync(&self, log: Arc<LogReader>, up_to: Offset, pending: Arc<AckState>) {
+    /// Completes a step of `pending` once all records that the log has now are durable.
+    pub(crate) fn sync(&self, log: Arc<LogReader>, pending: Arc<AckState>) {
         let mut queue = self.shared.queue.lock();
         if queue.stopped {
             return pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        let waiter = Waiter { ticket: queue.next_ticket, up_to, pending };
+        let waiter = Waiter { ticket: queue.next_ticket, pending };
         queue.next_ticket += 1;
         queue.logs.entry(address(&log)).or_default().waiters.push_back(waiter);
-        if queue.schedule(&log) {
-            queue.for_journal.push(log);
-            // Otherwise a thread is already on its way, or takes the log when its write has ended.
-            if queue.for_journal.len() == 1 && queue.can_write_journal() {
-                drop(queue);
-                self.shared.has_work.notify_one();
-            }
+        // If other logs are queued, a thread is already on its way, or takes them when its write has ended.
+        let is_first = queue.for_journal.is_empty();
+        queue.schedule_journal(log);
+        if is_first && queue.can_write_journal() {
+            drop(queue);
+            self.shared.has_work.notify_one();
         }
     }
 
@@ -246,11 +268,9 @@ impl SyncState {
         write.took.inspect(|took| self.record_wait(*took));
     }
 
-    fn schedule_segment_syncs(&self, mut logs: Vec<Arc<LogReader>>) {
+    fn schedule_segment_syncs(&self, logs: Vec<Arc<LogReader>>) {
         if !logs.is_empty() {
-            let mut queue = self.queue.lock();
-            logs.retain(|log| queue.schedule(log));
-            queue.for_segments.extend(logs);
+            self.queue.lock().schedule_segments(logs);
             self.has_work.notify_one();
         }
     }
@@ -279,9 +299,7 @@ impl SyncState {
         let mut queue = self.queue.lock();
         queue.segment_syncs -= 1;
         queue.unschedule(&log);
-        if queue.schedule(&log) {
-            queue.for_journal.push(log);
-        }
+        queue.schedule_journal(log);
     }
 
     fn record_wait(&self, took: Duration) {

@@ -432,7 +432,7 @@ impl Replica {
             state.acks.add(end, Arc::clone(&pending));
         }
         if must_sync {
-            location.dir.syncer.sync(Arc::clone(&location.reader), end, Arc::clone(&pending));
+            location.dir.syncer.sync(Arc::clone(&location.reader), Arc::clone(&pending));
         }
         PendingAck(Some(pending))
     }

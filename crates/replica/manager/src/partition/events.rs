@@ -171,10 +171,12 @@ impl Replica {
         while let Some((end, pending)) = state.acks.take_replicated(&state.partition) {
             pending.set_replicated();
             let location = self.location();
-            if state.partition.needs_local_sync() && location.dir.acks_all_fsync == AcksAllFsync::Alone {
+            let is_alone =
+                state.partition.needs_local_sync() && location.dir.acks_all_fsync == AcksAllFsync::Alone;
+            if is_alone && location.reader.durable_end() < end {
                 // The followers have left the ISR since the append, or may be about to. This broker may then
                 // hold the only copy, so it syncs the records before they are acknowledged.
-                location.dir.syncer.sync(Arc::clone(&location.reader), end, pending);
+                location.dir.syncer.sync(Arc::clone(&location.reader), pending);
             } else {
                 pending.complete_step();
             }

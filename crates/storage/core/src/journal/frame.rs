@@ -9,7 +9,7 @@ use std::ops::{Deref, DerefMut};
 use bytes::{Buf, BufMut};
 use ottla_types::is_topic_name;
 
-use super::{BLOCK, CHUNK, key::LogKey};
+use super::{BLOCK, CHUNK, MAX_FRAME_NUMBER, key::LogKey};
 
 /// The most bytes that one entry holds. A log with more unsynced bytes syncs its segment instead, because for
 /// that much data, writing it twice costs a cloud disk more than the sync.
@@ -183,7 +183,8 @@ impl<'a> Frame<'a> {
         }
         let number = header.get_u64();
         let confirmed = header.get_u64();
-        Some(Self { number, confirmed, entries, padded_len: len.next_multiple_of(BLOCK) })
+        let padded_len = len.next_multiple_of(BLOCK);
+        (number < MAX_FRAME_NUMBER).then_some(Self { number, confirmed, entries, padded_len })
     }
 }
 

@@ -2,6 +2,8 @@
 
 use bytes::{Buf, BufMut};
 
+use super::MAX_FRAME_NUMBER;
+
 /// The only format that this version reads and writes.
 pub const FORMAT: u32 = 1;
 
@@ -51,7 +53,9 @@ impl Header {
         let is_intact = rest.try_get_u32() == Ok(crc32c::crc32c(checked));
         let mut fields = checked.strip_prefix(&MAGIC).filter(|_| is_intact).ok_or(HeaderError::Corrupt)?;
         match fields.get_u32() {
-            FORMAT => Ok(Self { id: fields.get_u64(), first_live: fields.get_u64() }),
+            FORMAT => Some(Self { id: fields.get_u64(), first_live: fields.get_u64() })
+                .filter(|header| header.first_live <= MAX_FRAME_NUMBER)
+                .ok_or(HeaderError::Corrupt),
             other => Err(HeaderError::OtherFormat(other)),
         }
     }

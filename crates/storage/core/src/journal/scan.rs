@@ -105,7 +105,7 @@ impl JournalScan {
     /// Returns the header that releases all frames, once their entries have been applied and synced.
     #[must_use]
     pub fn next_header(&self) -> Header {
-        let first_live = self.numbers.last().map_or(self.header.first_live, |last| last.saturating_add(1));
+        let first_live = self.numbers.last().map_or(self.header.first_live, |last| last + 1);
         Header { first_live, ..self.header }
     }
 

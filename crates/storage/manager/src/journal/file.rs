@@ -11,7 +11,7 @@ use std::{
 };
 
 use ottla_storage_core::journal::{AlignedBuffer, BLOCK, CHUNK, Header};
-use rustix::{fs::OFlags, io::Errno};
+use rustix::io::Errno;
 
 use crate::{
     disk::{direct_io::set_direct, space::check_free_space, text},
@@ -33,7 +33,8 @@ impl JournalFile {
     }
 
     pub(super) fn open(path: &Path) -> Result<Self, StorageError> {
-        let opened = File::options().write(true).custom_flags(OFlags::DSYNC.bits().cast_signed()).open(path);
+        // `OFlags::DSYNC` of rustix means `O_SYNC`, with which each write would also commit the file's time.
+        let opened = File::options().write(true).custom_flags(libc::O_DSYNC).open(path);
         let file = opened.map_err(StorageError::io(Operation::Open, path))?;
         // On a file system without `O_DIRECT`, the writes are slower but just as durable.
         let _ = set_direct(&file, true);

@@ -5,7 +5,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Read},
+    io,
     os::unix::fs::FileExt,
     path::Path,
 };
@@ -13,6 +13,7 @@ use std::{
 use ottla_storage_core::journal::{
     BLOCK, CHUNK, FORMAT, Header, HeaderError, JournalScan, LiveLog, LogKey, chunk_position,
 };
+use rustix::io::Errno;
 
 use super::file::JournalFile;
 use crate::{
@@ -56,23 +57,19 @@ impl StoredJournal {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::Missing),
             opened => opened.map_err(StorageError::io(Operation::Open, &path))?,
         };
-        let mut bytes = Vec::new();
-        let read_next = |len: usize, bytes: &mut Vec<u8>| {
-            bytes.clear();
-            (&file).take(len as u64).read_to_end(bytes).map_err(StorageError::io(Operation::Read, &path))
+        let read = |position, len| {
+            read_blocks(&file, position, len).map_err(StorageError::io(Operation::Read, &path))
         };
-        read_next(BLOCK, &mut bytes)?;
-        let mut scan = match Header::decode(&bytes) {
+        let mut scan = match Header::decode(&read(0, BLOCK)?) {
             Ok(header) => JournalScan::new(header),
             Err(HeaderError::Corrupt) => return Ok(Self::CorruptHeader),
             Err(HeaderError::OtherFormat(found)) => {
                 return Err(StorageError::OtherJournalFormat { path, found, known: FORMAT });
             }
         };
-        let mut chunk = 0;
-        while read_next(CHUNK, &mut bytes)? > 0 {
-            scan.add_chunk(chunk_position(chunk), &bytes);
-            chunk += 1;
+        let size = file.metadata().map_err(StorageError::io("read the size of", &path))?.len();
+        for position in (0..).map(chunk_position).take_while(|position| *position < size) {
+            scan.add_chunk(position, &read(position, CHUNK)?);
         }
         Ok(Self::Scanned(file, scan))
     }
@@ -98,10 +95,7 @@ impl StoredJournal {
             Self::Scanned(file, scan) => (file, scan),
         };
         let header = scan.next_header();
-        // Whoever shut down cleanly has synced the segments, and may also have changed them.
-        if !replay.was_clean {
-            replay.restore_logs(&file, scan.into_logs())?;
-        }
+        replay.restore_logs(&file, scan.into_logs())?;
         if content == JournalContent::Corrupt || is_stale(replay.store, header)? {
             return move_aside(replay.dir).map(|()| None);
         }
@@ -111,6 +105,21 @@ impl StoredJournal {
         }
         Ok(Some(header))
     }
+}
+
+/// Reads `len` bytes. Blocks that are unreadable or beyond the end of the file are returned as zeros, because a
+/// bad sector matters only if the scan finds that it held a live frame.
+fn read_blocks(file: &File, position: u64, len: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; len];
+    if file.read_exact_at(&mut bytes, position).is_err() {
+        for (block, at) in bytes.chunks_mut(BLOCK).zip((position..).step_by(BLOCK)) {
+            match file.read_at(block, at) {
+                Err(error) if Errno::from_io_error(&error) != Some(Errno::IO) => return Err(error),
+                _ => {}
+            }
+        }
+    }
+    Ok(bytes)
 }
 
 /// Copies a header that the journal has synced to the index store, so that startup notices if the journal is
@@ -141,8 +150,6 @@ fn move_aside(dir: &Path) -> Result<(), StorageError> {
 /// The log directory whose journal is replayed.
 pub(crate) struct Replay<'a> {
     pub(crate) dir: &'a Path,
-    /// True if the last broker, Ottla or Kafka, shut down cleanly.
-    pub(crate) was_clean: bool,
     pub(crate) store: &'a Store,
     pub(crate) sync_failure: &'a SyncFailureFlag,
     pub(crate) threads: usize,
@@ -150,20 +157,34 @@ pub(crate) struct Replay<'a> {
 
 impl Replay<'_> {
     fn restore_logs(&self, journal: &File, logs: Vec<LiveLog>) -> Result<(), StorageError> {
-        let restored = in_parallel(logs, self.threads, |log| self.restore_log(journal, log));
-        let bytes: u64 = restored.into_iter().sum::<Result<_, _>>()?;
+        let restore = |log: LiveLog| (log.key, self.restore_log(journal, log));
+        let mut bytes = 0;
+        let mut unreplayed = self.store.changes();
+        let mut has_unreplayed = false;
+        for (key, restored) in in_parallel(logs, self.threads, restore) {
+            match restored {
+                Ok(written) => bytes += written,
+                // Usually the log or the segment was deleted. If it comes back or becomes readable instead,
+                // it must not pass for complete.
+                Err(error) if error.is_not_found() || error.is_corruption() => {
+                    unreplayed.put(Family::Index, &names::unreplayed_key(key.nonce), &[]);
+                    has_unreplayed = true;
+                }
+                Err(error) => return Err(error),
+            }
+        }
         if bytes > 0 {
             tracing::info!("Replayed {bytes} bytes from the journal of {}", self.dir.display());
         }
-        Ok(())
+        if has_unreplayed { unreplayed.commit_synced() } else { Ok(()) }
     }
 
     /// Applies the entries of one log if they are still valid. Returns the number of bytes written.
     fn restore_log(&self, journal: &File, log: LiveLog) -> Result<u64, StorageError> {
         let dir = self.dir.join(log.partition.to_string());
         let path = dir.join(names::segment(log.key.segment));
-        // If the segment is missing, retention has deleted it, or else recovery reports the loss.
-        if read_key(&dir)? != Some(log.key) || !path.exists() {
+        fs::metadata(&dir).map_err(StorageError::io(Operation::Open, &dir))?;
+        if read_key(&dir)? != Some(log.key) {
             return Ok(0);
         }
         if has_kafka_index(&path) {
@@ -195,6 +216,11 @@ impl Replay<'_> {
         let sync = || segment.sync_data().map_err(StorageError::io(Operation::Sync, &path));
         self.sync_failure.run_flagged_sync(sync).map(|()| written)
     }
+}
+
+/// True if a replay has dropped the entries with this key, because their segment was missing or unreadable.
+pub(crate) fn was_not_replayed(store: &Store, key: LogKey) -> Result<bool, StorageError> {
+    Ok(store.get(Family::Index, &names::unreplayed_key(key.nonce))?.is_some())
 }
 
 /// Reads the key file in the directory of a log. Returns `None` if it is missing or corrupt.

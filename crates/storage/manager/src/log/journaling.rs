@@ -74,15 +74,16 @@ impl LogReader {
     }
 
     /// Syncs the log and invalidates its entries in the journal, so that its segments may be truncated or
-    /// replaced. Does nothing if the log has not joined the journal.
+    /// replaced. Needs no disk access if the log has not joined the journal.
     pub(crate) fn leave_journal(self: &Arc<Self>) -> Result<(), StorageError> {
         let syncing = self.syncing.lock();
+        // From here on, no entries are added until the next sync. This also keeps a log without a key from
+        // joining with the bytes that are about to change.
+        self.state.write().journal = None;
         // The path of a removed log may belong to a new log by now.
         if !self.has_key_file.load(Ordering::Relaxed) || self.is_removed() {
             return Ok(());
         }
-        // No entries are added from here on, so the sync covers all of them.
-        self.state.write().journal = None;
         self.sync_locked(&syncing, self.log_end())?;
         remove_if_there(&self.path().join(names::JOURNAL_KEY))?;
         self.shared.files.with_descriptor_retry(|| text::sync_path(&self.path()))?;

@@ -227,7 +227,7 @@ impl LogDir {
     /// [`StorageError`] if the disk or the store fails.
     pub fn stray_log(&self, log: Log) -> Result<PathBuf, StorageError> {
         // The journal is not replayed into a stray directory, so its segments must have all records.
-        log.reader.leave_journal()?;
+        log.reader.leave_journal().or_else(StorageError::ignore_if_temporary)?;
         self.retire_log(&log, RetiredDirKind::Stray).map(|(path, _)| path)
     }
 

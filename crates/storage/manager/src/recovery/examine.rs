@@ -35,7 +35,7 @@ use crate::{
     config::LogConfig,
     disk::text,
     error::StorageError,
-    journal::replay::read_key,
+    journal::replay::{read_key, was_not_replayed},
     log::{
         checkpoint::Checkpoint,
         epochs,
@@ -81,7 +81,7 @@ pub(crate) enum JournalUse {
     None,
     /// The journal has been replayed, or no longer matters because Kafka has used the log since.
     Finished,
-    /// The journal is missing or corrupt, so the log may lack acknowledged records at its end.
+    /// The journal is missing or corrupt, or was replayed without this log, so the log may lack acknowledged records at its end.
     Lost,
 }
 
@@ -226,9 +226,18 @@ fn journal_use(shared: &SharedDir, dir: &Path, listing: &Listing) -> Result<Jour
     }
     // A log without segments has lost more than the journal, and one that Kafka has opened is Kafka's.
     let active = listing.segments.last().map(|&(base, _)| base);
-    let is_finished = listing.newest_kafka_index >= active
-        || read_key(dir)?.is_some_and(|key| key.journal == shared.journal.id());
-    Ok(if is_finished { JournalUse::Finished } else { JournalUse::Lost })
+    if listing.newest_kafka_index >= active {
+        return Ok(JournalUse::Finished);
+    }
+    let Some(key) = read_key(dir)?.filter(|key| key.journal == shared.journal.id()) else {
+        return Ok(JournalUse::Lost);
+    };
+    let has_segment = listing.segments.iter().any(|&(base, _)| base == key.segment);
+    Ok(if has_segment && was_not_replayed(&shared.store, key)? {
+        JournalUse::Lost
+    } else {
+        JournalUse::Finished
+    })
 }
 
 /// Repairs `partition.metadata` if its content `text` is a truncated or slightly corrupt version of the file

@@ -78,7 +78,8 @@ pub(crate) fn clear(dir: &Path) -> Result<(), StorageError> {
         let name = entry.file_name();
         let Some(name) = name.to_str() else { continue };
         let plain = name.strip_suffix(".tmp").unwrap_or(name);
-        if matches!(plain, names::PARTITION_METADATA | names::EPOCHS) || names::parse_segment(name).is_some()
+        if matches!(plain, names::PARTITION_METADATA | names::EPOCHS | names::JOURNAL_KEY)
+            || names::parse_segment(name).is_some()
         {
             fs::remove_file(entry.path()).map_err(StorageError::io("remove", entry.path()))?;
         }

@@ -40,11 +40,6 @@ pub(crate) enum LastShutdown {
 }
 
 impl LastShutdown {
-    /// True if the last broker, Ottla or Kafka, shut down cleanly.
-    pub(crate) fn was_clean(self) -> bool {
-        matches!(self, Self::Clean | Self::KafkaClean)
-    }
-
     /// True if Ottla ran last, not Kafka.
     pub(crate) fn was_ottla(self) -> bool {
         matches!(self, Self::Clean | Self::Unclean)

@@ -6,11 +6,13 @@
 
 use std::{fs, io::Read as _, path::Path};
 
-use crate::{error::StorageError, names, store};
+use crate::{disk::text, error::StorageError, names, store};
 
-/// The only format that this version reads and writes. A store whose format file is lost is assumed to have
-/// it.
+/// The format that this version reads and writes. A store whose format file is lost is assumed to have it.
 const FORMAT: u32 = 1;
+/// The same format, in a directory whose journal may have records. Versions without a journal refuse this
+/// number, because they would lose those records, and would truncate logs without removing their keys.
+const FORMAT_WITH_JOURNAL: u32 = 2;
 /// Name of the file in the store's directory.
 const FILE: &str = "FORMAT";
 /// Maximum length of the file's first line in bytes. A longer line counts as corrupt.
@@ -22,7 +24,7 @@ const MAX_LINE_BYTES: u64 = 64;
 /// # Errors
 /// [`StorageError::OtherFormat`] or [`StorageError::UnknownFamily`].
 pub fn check_format(dir: &Path) -> Result<(), StorageError> {
-    if let Some(found) = read(dir).filter(|found| *found != FORMAT) {
+    if let Some(found) = read(dir).filter(|found| ![FORMAT, FORMAT_WITH_JOURNAL].contains(found)) {
         return Err(StorageError::OtherFormat { path: dir.to_path_buf(), found, known: FORMAT });
     }
     match store::unknown_family(&dir.join(names::STORE)) {
@@ -31,8 +33,13 @@ pub fn check_format(dir: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Writes the format file if it is missing or corrupt. The store must have passed [`check_format`].
-pub(crate) fn write_if_missing(dir: &Path) {
+/// Keeps versions without a journal from using the directory until [`reset`] is called.
+pub(crate) fn require_journal(dir: &Path) -> Result<(), StorageError> {
+    text::replace(&dir.join(names::STORE).join(FILE), line(FORMAT_WITH_JOURNAL).as_bytes(), true)
+}
+
+/// Writes the format file of a directory whose journal is empty. The store must have passed [`check_format`].
+pub(crate) fn reset(dir: &Path) {
     if read(dir) != Some(FORMAT) {
         // A store without this file can still be opened, so the write needs no sync and may fail on a full
         // disk. A future format version, however, must be synced before the first write that depends on it.
@@ -122,7 +129,7 @@ mod tests {
 
     #[test]
     fn changes_nothing_when_the_format_is_older_or_newer() {
-        for other in [FORMAT - 1, FORMAT + 1] {
+        for other in [FORMAT - 1, FORMAT_WITH_JOURNAL + 1] {
             let (dir, store) = used();
             fs::write(store.join(FILE), line(other)).expect("writes");
             // Only the other version can tell whether its store is corrupt.

@@ -346,6 +346,66 @@ fn closes_the_logs_that_depended_on_a_lost_journal() {
 }
 
 #[test]
+fn replays_a_lost_journal_that_is_put_back_after_a_clean_shutdown() {
+    let mut broker = Broker::new(2);
+    assert!(broker.produce(0, 100));
+    broker.truncate(1, 0);
+    broker.cut_power();
+    let journal = fs::read(broker.journal()).expect("reads");
+    fs::remove_file(broker.journal()).expect("removes");
+    broker.start();
+    assert!(broker.logs[0].is_closed() && !broker.produce(1, 100) && broker.produce(1, 100));
+    broker.stop();
+    fs::write(broker.journal(), journal).expect("writes");
+    broker.start();
+    broker.assert_complete();
+}
+
+#[test]
+fn closes_a_log_whose_files_were_absent_during_the_replay() {
+    for absent in ["topic-0", "topic-0/00000000000000000000.log"] {
+        let mut broker = Broker::new(1);
+        broker.dir().checkpoint().expect("writes");
+        assert!(broker.produce(0, 100));
+        broker.cut_power();
+        let path = broker.files.path().join(absent);
+        let elsewhere = broker.files.path().join("elsewhere");
+        fs::rename(&path, &elsewhere).expect("renames");
+        drop(broker.files.open(DirOptions::default()));
+        fs::rename(&elsewhere, &path).expect("renames");
+        broker.start();
+        assert!(broker.logs[0].is_closed(), "{absent}");
+    }
+}
+
+#[test]
+fn opens_a_log_whose_journaled_segment_was_deleted_by_retention() {
+    let mut broker = Broker::new(1);
+    assert!(broker.produce(0, 100));
+    broker.logs[0].roll().expect("rolls");
+    broker.append(0, 100);
+    broker.logs[0].advance_log_start(2, b"").expect("moves");
+    broker.logs[0].delete_below_start().expect("deletes");
+    broker.kill();
+    broker.start();
+    assert_eq!((broker.logs[0].loss(), broker.logs[0].log_end()), (None, 3));
+}
+
+#[test]
+fn has_a_format_that_older_versions_refuse_until_the_journal_is_empty() {
+    let mut broker = Broker::new(1);
+    let path = broker.files.path().join(STORE).join("FORMAT");
+    let format = || fs::read(&path).expect("reads")[0];
+    broker.kill();
+    assert_eq!(format(), b'2');
+    broker.start();
+    assert_eq!(format(), b'1');
+    assert!(!broker.produce(0, 100) && format() == b'2');
+    broker.stop();
+    assert_eq!(format(), b'1');
+}
+
+#[test]
 fn opens_a_log_that_was_resynced_after_the_loss_of_the_journal() {
     let mut broker = Broker::new(1);
     broker.cut_power();
