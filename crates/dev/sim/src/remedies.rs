@@ -52,12 +52,16 @@ fn abort_hanging_transactions(world: &mut World) {
         brokers.flat_map(|broker| broker.replicas.values()).filter(|it| it.partition.leads().is_some())
     {
         let Some(topic) = world.oracle.image.topic_by_id(replica.tp.topic) else { continue };
+        let Some(log) = world.nodes[&replica.partition.node()].disk.logs.get(&replica.tp) else { continue };
         for (producer_id, state) in replica.partition.producers().iter() {
-            if state.transaction_start().is_some()
-                && world.oracle.transactions.may_hang((producer_id, state.epoch()))
-            {
-                let producer =
-                    Producer { transactional_id: "".into(), producer_id, producer_epoch: state.epoch() };
+            let Some(start) = state.transaction_start() else { continue };
+            // A leader may not know the epoch of a transaction that began in remote storage.
+            let first = log.batch_at(start).filter(|_| state.epoch() < 0);
+            let epoch = first.map_or(state.epoch(), |batch| batch.info.epoch);
+            if world.oracle.transactions.may_hang((producer_id, epoch)) {
+                // This is the epoch that DescribeProducers reports.
+                let producer_epoch = state.epoch().max(0);
+                let producer = Producer { transactional_id: "".into(), producer_id, producer_epoch };
                 let partitions = vec![TopicPartition::new(topic.name.clone(), replica.tp.partition)];
                 let markers = Markers { producer, commit: false, partitions, client_version: 0 };
                 let markers = vec![(state.coordinator_epoch(), PendingMarkers::new((0, 0), markers))];

@@ -93,9 +93,27 @@ impl Handler for DescribeProducers {
 fn wire_state(id: i64, state: &ProducerState) -> WireState {
     WireState::default()
         .with_producer_id(ProducerId(id))
-        .with_producer_epoch(state.epoch().into())
+        // A transaction that began in remote storage may have an unknown epoch (-1). Tools abort a hanging
+        // transaction with the epoch in this response, and WriteTxnMarkers refuses a negative one.
+        .with_producer_epoch(state.epoch().max(0).into())
         .with_last_sequence(state.last_sequence())
         .with_last_timestamp(state.last_timestamp().0)
         .with_coordinator_epoch(state.coordinator_epoch())
         .with_current_txn_start_offset(state.transaction_start().unwrap_or(-1))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_storage_core::{AbortedTransaction, ProducerTable};
+
+    use super::wire_state;
+
+    #[test]
+    fn reports_epoch_that_can_abort_when_the_transaction_began_in_remote_storage() {
+        let aborted =
+            AbortedTransaction { producer_id: 7, first_offset: 68, last_offset: 88, last_stable_offset: 89 };
+        let producers = ProducerTable::default().at_local_start(75, &[aborted]);
+        let described = wire_state(7, &producers.get(7).expect("the transaction is open"));
+        assert_eq!((described.producer_epoch, described.current_txn_start_offset), (0, 68));
+    }
 }
