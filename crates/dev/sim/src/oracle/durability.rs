@@ -46,8 +46,8 @@ pub(super) struct Durability {
     /// Each value that `min.insync.replicas` has had, with the end offset of the committed records when it
     /// last applied.
     minimums: BTreeMap<usize, Offset>,
-    /// The end offset of the records that existed only on the leader after the last unclean election, and the
-    /// size of the largest ISR that has had them since.
+    /// The end offset of the records whose copies the last unclean election or canceled reassignment has
+    /// reduced, and the size of the largest ISR that has had them since.
     under_replicated_prefix: (Offset, usize),
     /// The offset range of each legitimate removal of records from replicas, either by an election that lost
     /// them or by the cancellation of an unfinished reassignment.
@@ -260,6 +260,12 @@ impl Oracle {
             };
             for node in old.replicas.iter().filter(|node| !after.is_replica(**node)) {
                 history.durability.gives_up(*node, 0);
+            }
+            // As in Kafka, a cancellation removes the added replicas even if the original ones lag.
+            let is_lost_copy = |node: &NodeId| old.is_eligible(*node) && !after.is_replica(*node);
+            if old.is_reassignment_canceled() && old.adding_replicas.iter().any(is_lost_copy) {
+                let copies = after.replicas.iter().filter(|node| after.is_eligible(**node)).count();
+                history.durability.under_replicated_prefix = (history.end(), copies.max(1));
             }
         }
     }
