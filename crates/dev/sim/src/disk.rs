@@ -9,7 +9,12 @@ use std::{
 use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{Offset, TopicId, TopicPartitionId};
 
-use crate::{env::Env, log::Log, quorum::QuorumDisk, rng::Rng};
+use crate::{
+    env::{Env, Observation},
+    log::Log,
+    quorum::QuorumDisk,
+    rng::Rng,
+};
 
 /// The records that a failure has removed from a disk. Records after a missing one are included, because the
 /// replica must fetch them again.
@@ -81,6 +86,12 @@ impl Disk {
         self.destroy(|log| if rng.permille(400) { log.lose_files(rng) } else { None })
     }
 
+    /// Removes or corrupts the journal of one log directory.
+    pub(crate) fn lose_journal(&mut self, dir: usize, rng: &mut Rng) -> LostRanges {
+        let logs = self.logs.iter_mut().filter(|(tp, _)| self.dirs.get(tp) == Some(&dir));
+        logs.filter_map(|(tp, log)| Some((*tp, log.lose_journal(rng)?..log.end()))).collect()
+    }
+
     /// Replaces the disk with an empty one, which also destroys the old logs that unfinished resyncs have
     /// kept.
     pub(crate) fn replace(&mut self) -> LostRanges {
@@ -106,7 +117,11 @@ impl Disk {
         self.failed_dir = None;
         let clean = self.clean.take();
         for (tp, log) in &mut self.logs {
+            let destroyed = log.take_journal_loss();
             log.recover(env, clean.is_none());
+            if let Some(destroyed) = destroyed {
+                env.note(Observation::RecoveredWithoutJournal { tp: *tp, destroyed, loss: log.loss });
+            }
             log.salvage_if_asked(env, *tp);
         }
         if self.logs.values().all(|log| log.loss.is_none()) { clean } else { None }
@@ -115,6 +130,7 @@ impl Disk {
     /// Performs a clean shutdown: syncs everything, and writes the broker epoch.
     pub(crate) fn close(&mut self, broker_epoch: i64) {
         for log in self.logs.values_mut() {
+            log.leave_journal();
             log.sync_to(log.end());
             log.checkpoint_recovery_point();
         }

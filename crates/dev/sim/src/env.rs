@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use ottla_balancer_core::Actions;
 use ottla_state_machine::Ctx;
-use ottla_storage_core::{BatchInfo, RepairResult};
+use ottla_storage_core::{BatchInfo, RepairResult, recovery::LogLoss};
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
 use crate::{
@@ -50,6 +50,8 @@ pub(crate) enum Observation {
     /// A salvage has filled `gaps`, which resulted in `log`. It knew the outcomes of the transactions before
     /// `known_end`.
     Salvaged { tp: TopicPartitionId, log: Box<Log>, gaps: Vec<Range<Offset>>, known_end: Offset },
+    /// Startup has found `loss` in a log whose records from `destroyed` on were lost with the journal.
+    RecoveredWithoutJournal { tp: TopicPartitionId, destroyed: Offset, loss: Option<LogLoss> },
     /// A follower wrote this batch to its disk.
     Copied { tp: TopicPartitionId, base_offset: Offset, leader_epoch: LeaderEpoch },
     /// A node treats metadata batches as committed. `from` is the index of the first one in its metadata log.

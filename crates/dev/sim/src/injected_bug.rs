@@ -144,6 +144,16 @@ faults! {
     DropLastSegment = "drop-last-segment", by "committed-survives", with [single];
     /// A power failure destroys the last batch although it was synced, as if its page had been written again.
     LoseSyncedBatch = "lose-synced-batch", by "acknowledged-survives", with [single];
+    /// Startup does not replay the journal.
+    SkipReplay = "skip-replay", by "committed-survives", with [single];
+    /// A checkpoint of the journal releases its entries without syncing the segments.
+    ReleaseUnsynced = "release-unsynced", by "acknowledged-unsynced", with [single];
+    /// Startup opens a log although the journal that its key file refers to is lost.
+    HideLostJournal = "hide-lost-journal", by "lost-journal-closes-log",
+        with [single, loses_files, frequent_faults];
+    /// A truncation keeps the log's key file, so that a replay brings the truncated records back.
+    KeepJournalKey = "keep-journal-key", by "equal-below-high-watermark",
+        with [always_syncs, frequent_faults];
     /// Startup assumes that every gap between segments is the result of compaction.
     AcceptGaps = "accept-gaps", by "equal-below-high-watermark", with [];
     /// With `ottla.acks.all.fsync=always`, only the leader syncs.

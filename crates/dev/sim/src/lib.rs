@@ -29,6 +29,9 @@
 //! syncs, lose synced files, or are replaced, and all nodes may lose power at once. `variant.rs` chooses
 //! among these faults for each run. A controller's disk only loses unsynced data or is replaced.
 //!
+//! Most syncs for acknowledgements go through a write-ahead journal, which leaves the recovery point behind
+//! (`log/journal.rs`). Runs that lose files also lose journals.
+//!
 //! The disks that hold partitions can also corrupt batches, hang and fill up, which exercises the real repair
 //! logic (ADR 0027).
 //!

@@ -6,6 +6,7 @@
 mod compaction;
 mod corruption;
 mod faults;
+mod journal;
 mod recovery;
 mod salvage;
 mod tiers;
@@ -144,6 +145,7 @@ pub(crate) struct Log {
     pub(crate) corruption: BTreeMap<Offset, Corruption>,
     /// The broker believes that all records before this offset are synced.
     recovery_point: Offset,
+    journal: journal::Journal,
     /// The checkpointed recovery point, which the next startup reads.
     checkpoint: Option<Offset>,
     /// The stored producer snapshot. It is set only between a loss of files and the next startup.
@@ -199,7 +201,8 @@ impl Log {
     /// Returns the offset before which all records would really survive a power failure.
     pub(crate) fn durable_end(&self) -> Offset {
         self.dirty
-            .first()
+            .iter()
+            .find(|base| !self.journal.has(**base))
             .into_iter()
             .chain(self.failed_sync.first())
             .fold(self.end, |end, base| end.min(*base))
@@ -287,6 +290,7 @@ impl Log {
         if offset >= self.end {
             return self.epochs.truncate_to(offset);
         }
+        self.leave_journal_to_truncate(offset);
         self.forget(offset..Offset::MAX);
         self.head = self.head.take().filter(|(start, _)| *start <= offset);
         self.start = self.start.min(offset);

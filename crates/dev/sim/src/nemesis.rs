@@ -196,12 +196,25 @@ fn crash(world: &mut World, node: NodeId, how: ExitKind) {
         return;
     }
     world.end(node, how);
+    if world.variant.loses_files && world.rng.permille(100) {
+        lose_journal(world, node);
+    }
     if world.rng.permille(200) {
         corrupt_stopped_node(world, node);
     }
     let pause =
         if world.rng.permille(500) { world.rng.between(5, 300) } else { world.rng.between(300, 4_000) };
     world.restart_after(pause.unsigned_abs() * 1000, node);
+}
+
+/// Removes or corrupts the journal in one log directory of a node that has crashed.
+fn lose_journal(world: &mut World, node: NodeId) {
+    let Some(stopped) = world.nodes.get_mut(&node) else { return };
+    let hit = stopped.disk.lose_journal(world.rng.index(world.variant.dirs()), &mut world.rng);
+    for (tp, offsets) in &hit {
+        world.trace_line(node, &format!("loses the journal of {} with {offsets:?}", short_name(*tp)));
+    }
+    world.oracle.record_destroyed(node, hit, LossCause::LostFiles);
 }
 
 /// Removes some files from the disk of a stopped node, in runs that have the option `loses_files`.

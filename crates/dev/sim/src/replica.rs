@@ -95,7 +95,7 @@ impl Replica {
         if matches!(event, Event::Resync) {
             // A later sync may already have covered these. The real driver completes all pending
             // acknowledgements with one sync, so none of them would still be waiting when the log is cleared.
-            self.end_syncs(env, log, |sync, log| sync.end <= log.recovery_point());
+            self.end_syncs(env, log, |sync, log| sync.end <= log.believed_durable_end());
         }
         self.partition.on(env.now, event, &mut effects);
         self.perform(env, log, &mut effects);
@@ -198,7 +198,7 @@ impl Replica {
         let skips = env.has_bug(InjectedBug::NoSyncWhenAlone)
             || (env.has_bug(InjectedBug::NoSyncWhileProposing) && self.partition.pending_isr().is_some());
         let needs_sync = env.variant.always_syncs || (self.partition.needs_local_sync() && !skips);
-        if needs_sync && log.recovery_point() < end {
+        if needs_sync && log.believed_durable_end() < end {
             let due = env.now.plus(env.rng.between(1, SYNC_MS));
             self.syncs.push(PendingSync { due, epoch: self.partition.leader_epoch(), end, pending_ack });
         } else {
@@ -218,7 +218,7 @@ impl Replica {
 
     fn end_syncs(&mut self, env: &mut Env<'_>, log: &mut Log, is_done: impl Fn(&PendingSync, &Log) -> bool) {
         for sync in self.syncs.extract_if(.., |sync| is_done(sync, log)).collect::<Vec<_>>() {
-            log.sync_to(sync.end);
+            log.make_durable(sync.end);
             self.acknowledged(env, (sync.epoch, sync.end), sync.pending_ack);
         }
     }

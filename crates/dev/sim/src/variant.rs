@@ -54,7 +54,7 @@ options! {
     fails_syncs: 400,
     /// All nodes lose power at once.
     blackouts: 400,
-    /// Nodes lose synced files while they are stopped.
+    /// Nodes lose synced files while they are stopped, and journals when they crash.
     loses_files: 300,
     /// The disks of nodes, including voters, are replaced with empty ones.
     replaces_disks: 300,

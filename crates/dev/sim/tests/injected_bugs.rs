@@ -14,6 +14,7 @@ use ottla_sim::{InjectedBug, Options, run};
 /// The bugs that the short version of the test injects. They cover all features, and most seeds expose them.
 const QUICK: &[InjectedBug] = &[
     InjectedBug::DropLastSegment,
+    InjectedBug::SkipReplay,
     InjectedBug::AckBeforeReplication,
     InjectedBug::ApplyUncommitted,
     InjectedBug::SkipSequenceCheck,

@@ -6,7 +6,7 @@ use ottla_types::{NodeId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
 use super::Broker;
-use crate::env::Env;
+use crate::{env::Env, log::Log};
 
 /// Returns the id of one of a broker's log directories.
 pub(super) fn log_dir(id: NodeId, dir: usize) -> Uuid {
@@ -39,6 +39,7 @@ impl Broker {
         match self.id_of(&name).filter(|tp| self.replicas.contains_key(tp)) {
             _ if env.hangs || self.disk.failed_dir == Some(dir) => {}
             Some(tp) => {
+                self.disk.logs.entry(tp).and_modify(Log::leave_journal);
                 self.disk.dirs.insert(tp, dir);
                 self.unreported.insert(tp);
             }

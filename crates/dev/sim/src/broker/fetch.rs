@@ -62,7 +62,7 @@ impl Fetcher {
             Activity::Syncing(due, _) if *due > now => return Some(*due),
             Activity::Syncing(_, ends) => {
                 for (tp, end) in ends {
-                    disk.logs.get_mut(tp).into_iter().for_each(|log| log.sync_to(*end));
+                    disk.logs.get_mut(tp).into_iter().for_each(|log| log.make_durable(*end));
                 }
             }
             Activity::Locating(asked) => return Some(asked.deadline),

@@ -20,7 +20,7 @@ impl Broker {
             let Some(proposal) = replica.partition.pending_isr() else { continue };
             asked.insert(replica.tp, proposal.clone());
             if let Some(end) = replica.partition.awaited_sync() {
-                log.sync_to(end);
+                log.make_durable(end);
             }
         }
         if asked.is_empty() {

@@ -268,8 +268,8 @@ impl Broker {
         self.shards_on_time::<ShareStates>(env);
     }
 
-    /// Checkpoints the high watermarks and scrubs the logs. At random, it also syncs the rolled segments and
-    /// checkpoints the recovery points.
+    /// Checkpoints the high watermarks and scrubs the logs. At random, it also checkpoints the journals,
+    /// syncs the rolled segments, and checkpoints the recovery points.
     fn checkpoint(&mut self, env: &mut Env<'_>) {
         let flushes = env.rng.permille(200);
         let stores = env.rng.permille(300);
@@ -277,6 +277,7 @@ impl Broker {
             log.checkpoint_high_watermark(replica.partition.high_watermark());
             log.scrub(env);
             if flushes {
+                log.checkpoint_journal(env);
                 log.sync_rolled();
             }
             if stores {

@@ -112,6 +112,7 @@ impl Log {
         if !self.verify_range(self.start..end) {
             return 0;
         }
+        self.leave_journal();
         self.sync_to(self.end);
         self.checkpoint_recovery_point();
         self.cleaned_to = end;

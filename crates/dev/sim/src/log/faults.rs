@@ -5,7 +5,7 @@
 use ottla_storage_core::recovery::LogLoss;
 use ottla_types::Offset;
 
-use super::Log;
+use super::{Log, journal::Journal};
 use crate::rng::Rng;
 
 impl Log {
@@ -47,7 +47,8 @@ impl Log {
     /// Fails a sync. As on Linux, the pages that were not written become clean and stay readable. Returns
     /// the first offset in such a page.
     pub(crate) fn fail_sync(&mut self, rng: &mut Rng) -> Option<Offset> {
-        self.failed_sync.extend(self.dirty.extract_if(.., |_| rng.permille(600)));
+        let failed = self.dirty.extract_if(.., |_| rng.permille(600));
+        self.failed_sync.extend(failed.filter(|base| self.journal.restores(*base) == *base));
         self.failed_sync.first().map(|first| self.end_before(*first))
     }
 
@@ -85,6 +86,10 @@ impl Log {
                 self.files.clear();
             }
         }
+        if self.files.is_empty() {
+            // Startup ignores the key of a log without segments.
+            self.journal = Journal::default();
+        }
         // Recovery may also truncate the log at a torn file or at a new gap, even if no batch is missing
         // there.
         let mut pairs = self.files.windows(2);
@@ -120,9 +125,14 @@ impl Log {
         offset
     }
 
-    /// Removes the batches of a file from `end` on.
-    fn shorten(&mut self, at: usize, end: Offset, is_torn: bool) {
-        let end = self.end_before(end).max(self.files[at].base);
+    /// Removes the batches of a file from `end` on, except those that the journal restores.
+    pub(super) fn shorten(&mut self, at: usize, end: Offset, is_torn: bool) {
+        let file = self.files[at];
+        let restored = if end < file.end { self.journal.restores(end) } else { end };
+        if restored > end && restored == file.end {
+            return;
+        }
+        let end = self.end_before(restored).max(self.files[at].base);
         self.forget(end.max(self.start)..self.files[at].end);
         self.files[at].end = end;
         self.files[at].is_torn = is_torn;

@@ -1,5 +1,5 @@
 //! Log recovery at startup. The real `plan_recovery` decides where the log ends, and whether it must stay
-//! closed because its files contradict its checkpoint.
+//! closed because its files contradict its checkpoint. A log whose journal is lost stays closed, too.
 //!
 //! Simulates `recovery/load.rs` and `recovery/rebuild.rs` of `ottla-storage`.
 
@@ -17,12 +17,17 @@ impl Log {
         if let Some(files) = self.closed.take() {
             *self = *files;
         }
+        self.replay_journal(env);
         if !self.failed_sync.is_empty() && !env.has_bug(InjectedBug::TrustPageCache) {
             self.drop_cache();
         }
         self.corruption.values_mut().for_each(|corruption| corruption.is_found = false);
         let mut judgement = self.judge(env);
-        let found = if env.has_bug(InjectedBug::HideLoss) { None } else { judgement.loss };
+        let mut found = if env.has_bug(InjectedBug::HideLoss) { None } else { judgement.loss };
+        if self.journal.is_lost && !env.has_bug(InjectedBug::HideLostJournal) {
+            let end = self.files[..judgement.keep].last().map_or(self.start, |last| last.end.max(self.start));
+            found = found.filter(|loss| loss.is_closed()).or(Some(LogLoss::Closed { end, missing: 0 }));
+        }
         if found.is_some_and(LogLoss::is_closed) {
             *self = Self { closed: Some(Box::new(std::mem::take(self))), loss: found, ..Self::default() };
             return;
@@ -50,6 +55,7 @@ impl Log {
     /// Removes what a crash has left after the valid end of the log. If the oldest segments were lost,
     /// advances the log start to the first remaining file.
     pub(super) fn open(&mut self, judgement: &RecoveryPlan, unclean: bool) {
+        self.journal.is_lost = false;
         self.files.truncate(judgement.keep);
         if judgement.lost_start.is_some()
             && let Some(first) = self.files.first()

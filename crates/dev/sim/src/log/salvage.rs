@@ -140,6 +140,7 @@ impl Log {
 
     /// Gives the batches from `from` on another epoch, and syncs them.
     pub(crate) fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) {
+        self.leave_journal();
         self.high_watermark = self.high_watermark.min(from);
         let later = self.batches.iter_mut().filter(|batch| batch.info.base_offset >= from);
         later.for_each(|batch| batch.leader_epoch = epoch);
@@ -151,6 +152,7 @@ impl Log {
 
     /// Moves the intact batches to a `-stray` directory before the log is replicated again.
     pub(crate) fn quarantine(&mut self) {
+        self.leave_journal();
         let files = self.files();
         let end_offset = files.files.last().map_or(files.start, |last| last.end);
         let epoch = files.epochs.epoch_of(end_offset - 1).unwrap_or(-1);

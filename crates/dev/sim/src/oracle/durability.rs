@@ -10,6 +10,7 @@ use std::{
 };
 
 use ottla_metadata::Image;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::PartitionHistory, violation};
@@ -164,6 +165,21 @@ impl Durability {
         self.held.values_mut().for_each(|held| *held = offset.min(*held));
         self.hits.iter_mut().for_each(|hit| hit.offsets.end = hit.offsets.end.min(log_end));
     }
+}
+
+/// Checks that startup has closed a log whose records from `destroyed` on were lost with the journal. No
+/// other check would notice, because lost files excuse the loss itself.
+pub(super) fn check_journal_loss(
+    node: NodeId,
+    tp: TopicPartitionId,
+    destroyed: Offset,
+    loss: Option<LogLoss>,
+) -> Result<(), Violation> {
+    if loss.is_some_and(LogLoss::is_closed) {
+        return Ok(());
+    }
+    let what = format!("{tp:?}: node {node} has lost the records from {destroyed} on, and reports {loss:?}");
+    violation("lost-journal-closes-log", what)
 }
 
 impl PartitionHistory {

@@ -13,6 +13,7 @@
 //!   still has. Its log then defines what is committed (see `unclean`).
 //! - An unclean election may lose more, if the topic's configuration or the operator allows it.
 //! - Readers never receive a corrupt batch. A corrupt replica resyncs only while it is outside the ISR.
+//! - A log that has lost records with its journal stays closed at startup.
 //! - A fault explains only the loss of the copy that it affected.
 //!
 //! A replica may lack records that were deleted by DeleteRecords or by retention (see `deletion`). A replica
@@ -207,6 +208,9 @@ impl Oracle {
             }
             Observation::Salvaged { tp, log, gaps, known_end } => {
                 self.keeps_outcomes(node, *tp, log, (gaps, *known_end))
+            }
+            Observation::RecoveredWithoutJournal { tp, destroyed, loss } => {
+                durability::check_journal_loss(node, *tp, *destroyed, *loss)
             }
             Observation::ResyncStarted { tp } => self.resync_started(node, *tp, disks),
             Observation::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to, disks),

@@ -140,7 +140,9 @@ impl BrokerHandle {
         let end = self.with(move |broker, _| Some(broker.replica(tp)?.1.end())).await?;
         self.wait(SYNC_MS).await;
         self.with(
-            move |it, env| if env.hangs { None } else { it.replica(tp).map(|(_, log)| log.sync_to(end)) },
+            move |it, env| {
+                if env.hangs { None } else { it.replica(tp).map(|(_, log)| log.make_durable(end)) }
+            },
         )
         .await
     }
