@@ -1,6 +1,6 @@
 //! Writes the seed inputs of the fuzzers to `corpus`: a body of every request and response in every version,
 //! headers, batches of every codec, SASL exchanges, TLS handshakes, certificate chains, key stores, settings,
-//! remote objects, schemas and mirror inputs.
+//! remote objects, schemas, mirror inputs and journals.
 
 use std::{fs, path::Path};
 
@@ -9,7 +9,11 @@ use ottla_codec::{
     samples::{self, Fill},
 };
 use ottla_records::{BatchBuilder, Codec, Header, Producer};
-use ottla_storage_core::{TransactionEnd, TransactionOutcome, marker};
+use ottla_storage_core::{
+    TransactionEnd, TransactionOutcome,
+    journal::{self, BLOCK, Entry, FrameBuilder, LogKey},
+    marker,
+};
 
 /// For each format of schemas: a schema, its reference, and a payload.
 const SCHEMAS: [[&str; 3]; 3] = [
@@ -148,7 +152,32 @@ fn main() -> std::io::Result<()> {
         b"\0bootstrap.servers=a:1\ntopics.include=a.*,b\nacls.include=TOPIC;a;READ||GROUP",
     )?;
     put("mirror", "transaction", &[&[20], &transaction()[..]].concat())?;
+    for choice in [4, 0x44, 0x84] {
+        put("journal", &format!("frames-{choice}"), &[&[choice], &journal_parts()[..]].concat())?;
+    }
     put("schemas", "registry", format!("\x03{REGISTRY}").as_bytes())
+}
+
+/// Returns a key file, the header of a journal and three frames, each preceded by its length.
+fn journal_parts() -> Vec<u8> {
+    let key = LogKey { journal: 7, nonce: 5, segment: 100 };
+    let mut parts = vec![key.encode(), journal::Header { id: key.journal, first_live: 1 }.encode()];
+    let mut builder = FrameBuilder::default();
+    for number in 0..3u8 {
+        builder.begin(BLOCK);
+        for (topic, nonce) in [("a", 5), ("b", 6)] {
+            let position = 4 * u32::from(number);
+            let entry = Entry { topic, partition: 0, key: LogKey { nonce, ..key }, position, len: 4 };
+            builder.push(&entry, |out| {
+                out.copy_from_slice(b"data");
+                true
+            });
+        }
+        let frame = builder.finish(key.journal, number.into(), number.into());
+        let padding = frame.iter().rev().take_while(|byte| **byte == 0).count();
+        parts.push(frame[..frame.len() - padding].to_vec());
+    }
+    parts.iter().flat_map(|part| [&(part.len() as u16).to_be_bytes(), &part[..]].concat()).collect()
 }
 
 /// Returns a batch and its marker.
