@@ -23,6 +23,7 @@ ALL = list(range(18))
 LATER, REST = ALL[5:], ALL[:5] + ALL[10:]
 ELECTION = "ottla kafka-leader-election --bootstrap-server HOST:PORT --election-type unclean --all-topic-partitions"
 _PREFERRED = 0
+_EARLIEST = -2
 
 
 def fill(client: Client, topic: str, replicas: list[int], config: dict[str, str] | None = None) -> None:
@@ -95,6 +96,32 @@ def test_waits_when_the_only_replica_has_lost_a_file(tmp_path):
         run(node, ELECTION)
         assert read(client, "elected") == REST
         assert [path.name.partition(".")[0] for path in node.data.glob("*-stray")] == ["oldest-0"]
+
+
+@pytest.mark.parametrize("also_lost", ["store", "topic id"])
+def test_starts_later_when_the_oldest_segment_is_lost_without_a_checkpoint(tmp_path, also_lost):
+    """The leader epochs then begin before the first file, as those of a tiered log do."""
+    with bit_rot.CorruptibleMachines(tmp_path, "1", {}) as machines:
+        node, client = machines.nodes[1], Client(machines)
+        fill(client, "t", [1])
+        machines.terminate(node)
+        machines.boot()
+        machines.terminate(node)
+        if also_lost == "store":
+            shutil.rmtree(node.data / "__cluster_metadata-2147483647")
+        else:
+            (node.data / "t-0" / "partition.metadata").unlink()
+        file, backup = remove(node, "t", 0)
+        for _ in range(2):
+            machines.boot()
+            assert client.list_offset(("t", 0), _EARLIEST) == LATER[0]
+            assert read(client, "t") == LATER
+            machines.terminate(node)
+
+        if also_lost == "store":
+            file.write_bytes(backup)
+            machines.boot()
+            assert read(client, "t") == ALL
 
 
 @pytest.mark.long

@@ -66,8 +66,8 @@ impl RemoteStart {
     }
 
     /// Derives the remote prefix, which ends at the first local segment, from Kafka's checkpoint files.
-    /// `start` comes from `log-start-offset-checkpoint`. Because each file may be outdated or lost, the log's
-    /// owner drops the prefix unless the topic is tiered.
+    /// `start` comes from `log-start-offset-checkpoint`. Each file may be outdated or lost, so the later of
+    /// their starts applies.
     pub(crate) fn from_kafka_checkpoints(
         partition: &TopicPartition,
         start: Option<Offset>,

@@ -202,8 +202,16 @@ pub(crate) fn examine(
     restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_batch_of_epoch, &mut state)?;
     state.epochs_changed |= restored_end > 0;
     state.snapshots = ProducerSnapshots::default();
+    let lost_from = plan.lost_start.as_ref().map(|lost| lost.start);
     let examined = ExaminedLog {
-        new_start: restore_remote(shared, location, start_entry, checkpoint.is_some(), &mut state)?,
+        new_start: restore_remote(
+            shared,
+            location,
+            start_entry,
+            checkpoint.is_some(),
+            lost_from,
+            &mut state,
+        )?,
         has_invalid_checkpoint: stored.is_some() && checkpoint.is_none(),
         has_kafka_files: listing.has_kafka_files,
         journal: journal_use(shared, &dir, &listing)?,
@@ -381,12 +389,14 @@ fn stored_log_start(
 }
 
 /// Restores the remote prefix of a log: the part before its local start that is only in remote storage.
-/// Returns the log start entry that must replace the one in the store, if any.
+/// Returns the log start entry that must replace the one in the store, if any. If the oldest segments are
+/// lost, `lost_from` is their first offset.
 fn restore_remote(
     shared: &SharedDir,
     location: &LogLocation,
     entry: Option<LogStart>,
     has_checkpoint: bool,
+    lost_from: Option<Offset>,
     state: &mut LogState,
 ) -> Result<Option<LogStart>, StorageError> {
     let offset = state.log_start;
@@ -403,11 +413,11 @@ fn restore_remote(
     let own_entry = if shared.last_shutdown.was_ottla() { entry.as_ref() } else { None };
     let start = own_entry.map(|entry| remote_before.map_or(entry.offset, RemoteStart::start));
     let start = start.or_else(|| shared.kafka_checkpoints.log_starts.get(&location.partition).copied());
-    let mut new_entry = LogStart {
-        offset,
-        remote: RemoteStart::from_kafka_checkpoints(&location.partition, start, state),
-        ..Default::default()
-    };
+    // Lost segments also leave a start and epochs before the first file, so only records before the lost ones
+    // show that the log is tiered. If the bucket has the lost ones, an elected replica attaches them later.
+    let remote = RemoteStart::from_kafka_checkpoints(&location.partition, start, state)
+        .filter(|remote| lost_from.is_none_or(|lost| remote.start() < lost));
+    let mut new_entry = LogStart { offset, remote, ..Default::default() };
     new_entry.apply_remote(state);
     if new_entry.remote.is_some() {
         new_entry.producers = read_kafka_snapshot(&location.path(shared), offset)?;
