@@ -171,7 +171,7 @@ def test_heals_compacted_log_when_replicas_differ(tmp_path):
         for partition in partitions[:2]:
             machines.until_logged(nodes[3], " WARN ", f"{bit_rot.name(partition)} resyncs from its leader")
             originals.read_all(None, partition)
-            machines.until_logged(nodes[3], f"{bit_rot.name(partition)} has fetched its lost records")
+            machines.until_logged(nodes[3], f"{bit_rot.name(partition)} has caught up with its leader")
         originals.until_healed(partitions)
 
 

@@ -113,7 +113,7 @@ def test_keeps_outcomes_when_a_follower_resyncs(tmp_path):
         machines.terminate(follower)
         follower.segments("t")[1].unlink()
         machines.boot()
-        machines.until_logged(follower, "has fetched its lost records")
+        machines.until_logged(follower, "has caught up with its leader")
         checks.until_in_sync(machines, client, {"t"})
         machines.until("the deletion of the old log", lambda: not list(follower.data.glob("*-stray")))
         machines.terminate(leader)

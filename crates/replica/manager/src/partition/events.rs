@@ -316,7 +316,9 @@ impl ReplicaLog for DiskLog<'_> {
                 partition.log_start(),
                 partition.log_end()
             ),
-            (None, Role::Follower { .. }) => tracing::info!("{name} has fetched its lost records"),
+            (None, Role::Follower { .. }) => tracing::info!(
+                "{name} has caught up with its leader, and lacks no record that the leader has"
+            ),
         }
     }
 }
