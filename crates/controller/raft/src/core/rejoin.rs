@@ -259,9 +259,9 @@ fn warn_of_wait(missing: &[u64], lost_term: Option<u64>) {
         );
     } else if lost_term.is_some_and(|term| term > 0) {
         tracing::warn!(
-            "This controller does not vote yet. It waits for the metadata of an active controller. If no \
-             controller has raft's state, because Kafka used the directories or all stores were corrupt, \
-             follow \"Move from Kafka\" in docs/migration.md"
+            "This controller does not vote yet. It waits for the metadata of an active controller. If all \
+             controllers have lost their index stores, follow \"Lost index stores\" in docs/clusters.md. If \
+             Kafka used their directories last, follow \"Several controllers\" in docs/migration.md"
         );
     }
 }
