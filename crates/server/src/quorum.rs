@@ -70,8 +70,9 @@ pub(crate) fn start(
     if matches!(initial_voters, InitialVoters::Join) && log.end() == 0 {
         warn!(
             "This controller is not a voter yet. It waits until the quorum at controller.quorum.bootstrap.servers \
-             adds it. If none of these controllers is a voter, format one of them with ottla storage format \
-             --standalone. Or format all of them with --initial-controllers"
+             adds it, which is normal for an added controller or a replaced disk. Only a new cluster that has \
+             never had a voter needs ottla storage format with --standalone on one controller, or with \
+             --initial-controllers on all"
         );
     }
     let identity = Identity {
