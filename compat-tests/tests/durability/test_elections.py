@@ -168,7 +168,7 @@ def test_waits_for_the_operator_when_the_leader_stays_away(new_machines, min_isr
     follower = machines.nodes[3]
     numbers.assert_no_election(follower)
     price = f"In {TOPIC}-0, broker 2 is absent; the log of broker 3 ends before offset 20"
-    price += ", but had left the ISR earlier." if min_isr == 1 else "."
+    price += ", but is not known to have received all committed records." if min_isr == 1 else "."
     machines.until("the price in the status", lambda: price in str(balancing.run(follower, "status", "--json").json))
     numbers.elect_uncleanly()
     machines.until("a new leader", lambda: numbers.leader(follower) == follower.number)

@@ -99,7 +99,7 @@ impl LeaderlessPartitions {
             let mut log = extent(&report, replica.location().reader.loss_description());
             let node = self.registry.node;
             if !assigned.is_eligible(node) && !assigned.last_known_elr.contains(&node) {
-                log.push_str(", but had left the ISR earlier");
+                log.push_str(", but is not known to have received all committed records");
             }
             Some(WaitingReplica { name: replica.name.clone(), absent, log })
         };
