@@ -125,7 +125,7 @@ pub(crate) fn missing_groups(snapshot: &ClusterSnapshot) -> Vec<Finding> {
         let lost =
             missing("A partition of __consumer_offsets has no leader, so groups may be missing.".into());
         findings.push(
-            lost.remedy("Its groups can neither join nor commit. Start a broker with an in-sync replica."),
+            lost.remedy("Its groups can neither join nor commit. Start the partition's stopped brokers, or restore its lost files."),
         );
     }
     for broker in snapshot.brokers.iter().filter(|broker| broker.is_kafka_only) {

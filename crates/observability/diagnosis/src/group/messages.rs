@@ -95,8 +95,9 @@ impl Evidence<'_> {
     }
 
     fn no_leader(&self) -> Finding {
-        Finding::new(Critical, "no leader", format!("No leader answers for {}.", self.partition))
-            .remedy("The group cannot read there. Start a broker with an in-sync replica.")
+        Finding::new(Critical, "no leader", format!("No leader answers for {}.", self.partition)).remedy(
+            "The group cannot read there. Start the partition's stopped brokers, or restore its lost files.",
+        )
     }
 
     fn silent_leader(&self) -> Finding {

@@ -114,15 +114,26 @@ impl LeaderlessPartitions {
         let waiting = self.describe();
         let Some(WaitingReplica { name, absent, log }) = waiting.first() else { return };
         for WaitingReplica { name, absent, log } in waiting.iter().take(LOGGED_WAITS).skip(1) {
-            tracing::info!("{name} has no leader. Its log on this broker {log}. Absent brokers: {absent:?}");
+            let remedy = remedy(absent);
+            tracing::info!("{name} has no leader. Its log on this broker {log}. {remedy}");
         }
+        let remedy = remedy(absent);
         tracing::warn!(
             "Partitions without a leader: {}, such as {name}, whose log on this broker {log}. No available \
-             replica is known to have all committed records. Absent brokers: {absent:?}. Start any that you \
-             can, or restore lost files. If that is impossible, `{UNCLEAN_ELECTION_COMMAND}` elects the best \
-             available replica, and discards the records that it lacks",
+             replica is known to have all committed records. {remedy}. If that is impossible, \
+             `{UNCLEAN_ELECTION_COMMAND}` elects the best available replica, and discards the records that \
+             it lacks",
             waiting.len(),
         );
+    }
+}
+
+/// Returns the advice for ending a wait without losing records.
+fn remedy(absent: &[NodeId]) -> String {
+    if absent.is_empty() {
+        "Restore any lost files".to_owned()
+    } else {
+        format!("Start the absent brokers {absent:?}, and restore any lost files")
     }
 }
 
