@@ -423,9 +423,11 @@ fn restore_remote(
         new_entry.producers = read_kafka_snapshot(&location.path(shared), offset)?;
     }
     let is_outdated = entry.is_some() && !entry_matches_start && !shared.last_shutdown.was_ottla();
-    // The new entry must be stored if Kafka has moved the log start, or if the old or the new entry has a
-    // remote prefix.
-    Ok((is_outdated || new_entry.remote.is_some() || remote_before.is_some()).then_some(new_entry))
+    // Only the entry shows that records were deleted on purpose once their segment is lost and put back.
+    let is_missing = entry.is_none() && offset > state.segments[0].base;
+    // The new entry must also be stored if Kafka has moved the log start, or if the old or the new entry has
+    // a remote prefix.
+    Ok((is_missing || is_outdated || new_entry.remote.is_some() || remote_before.is_some()).then_some(new_entry))
 }
 
 /// Sets the log start, and empties a log that ends before it.

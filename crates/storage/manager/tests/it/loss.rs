@@ -531,3 +531,26 @@ fn refuses_a_salvage_when_a_gap_is_too_wide() {
     let (_dir, log) = reopen(&files);
     assert_eq!((log.is_closed(), log.log_start()), (false, 1 << 32));
 }
+
+#[test]
+fn keeps_deleted_records_deleted_when_their_segment_returns_after_the_store_was_lost() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    log.advance_log_start(1, b"").expect("moves");
+    log.close().expect("closes");
+    dir.close(7).expect("closes");
+    let restart = || {
+        let (dir, log) = reopen(&files);
+        let start = log.log_start();
+        log.close().expect("closes");
+        dir.close(7).expect("closes");
+        start
+    };
+    fs::remove_dir_all(files.path().join(STORE)).expect("removes");
+    assert_eq!(restart(), 1);
+    let oldest = fs::read(segment(&files, 0)).expect("reads");
+    fs::remove_file(segment(&files, 0)).expect("removes");
+    assert_eq!(restart(), 3);
+    fs::write(segment(&files, 0), oldest).expect("writes");
+    assert_eq!(restart(), 1);
+}
