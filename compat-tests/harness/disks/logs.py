@@ -2,12 +2,13 @@
 
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
 from harness.checks import replicas
+from harness.disks import journal
 from harness.wire.raw import Batch, batches
 
 #: A topic and the index of one of its partitions.
@@ -73,11 +74,11 @@ def read(segments: list[Path]) -> Log:
     return Log(int(segments[0].stem), max(int(segments[-1].stem), found[-1].offset + 1 if found else 0), found)
 
 
-def surviving(segments: list[Path]) -> list[Record]:
-    """Returns the records of an uncompacted log after a power failure, up to the first gap or corruption."""
+def surviving(segments: list[Path], content: Callable[[Path], bytes] = Path.read_bytes) -> list[Record]:
+    """Returns the records in the segments of an uncompacted log, up to the first gap or corruption."""
     found, expected = [], int(segments[0].stem) if segments else 0
     for segment in segments:
-        data, at = segment.read_bytes(), 0
+        data, at = content(segment), 0
         for batch in replicas.stored(data):
             if not batch.valid or batch.base != expected:
                 return found
@@ -88,8 +89,9 @@ def surviving(segments: list[Path]) -> list[Record]:
 
 
 def after_power_cut(segments: list[Path]) -> Log:
-    """Returns the part of an uncompacted log that survives recovery at startup."""
-    start, records = int(segments[0].stem) if segments else 0, surviving(segments)
+    """Returns the part of an uncompacted log that survives recovery at startup, including the records that only the
+    journal has."""
+    start, records = int(segments[0].stem) if segments else 0, surviving(segments, journal.restored)
     return Log(start, records[-1].offset + 1 if records else start, records)
 
 

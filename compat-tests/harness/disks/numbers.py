@@ -50,8 +50,12 @@ class Numbers:
         return [int(record.value) for record in checks.read_to(self.machines, self.client, PARTITION, end).records]
 
     def stored(self, node: Node) -> list[int]:
-        """Returns the numbers in a node's files, up to the first gap or corruption."""
+        """Returns the numbers in a node's segments, up to the first gap or corruption."""
         return [int(record.value) for record in logs.surviving(node.segments(TOPIC))]
+
+    def durable(self, node: Node) -> list[int]:
+        """Returns the numbers that a node has after a power failure, in its segments or in its journal."""
+        return [int(record.value) for record in logs.after_power_cut(node.segments(TOPIC)).records]
 
     def leader(self, asked: Node) -> int:
         """Returns the leader in a broker's metadata, or -1."""

@@ -7,7 +7,7 @@ import pytest
 
 from harness import settings
 from harness.clients import rdkafka
-from harness.disks import bit_rot, logs
+from harness.disks import bit_rot, journal, logs
 from harness.disks.client import GROUP, error_in
 from harness.disks.originals import PLAIN, Originals, offsets
 from harness.wire import requests
@@ -116,6 +116,7 @@ def test_removes_records_only_when_the_answer_is_yes(originals):
 def test_reports_corruption_when_the_broker_was_killed(originals, number, said):
     """Corruption in the last batch looks like a torn write."""
     originals.machines.kill(node := originals.machines.nodes[1])
+    journal.prevent_replay(node.data)
     bit_rot.spots(node.segments(PLAIN)[-1])[number].flip("value")
     before = segments(node)
     status, output = tool(node, "check")

@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from harness.clients import rdkafka
-from harness.disks import bit_rot, checks, consent
+from harness.disks import bit_rot, checks, consent, journal
 from harness.disks.client import Client
 from harness.disks.originals import PLAIN, Originals
 from harness.wire import markers
@@ -38,6 +38,7 @@ def test_restores_headers_when_a_single_node_was_killed(tmp_path):
         partitions = originals.create(PLAIN, [[1]])
         originals.write(partitions, 12)
         machines.kill(node)
+        journal.prevent_replay(node.data)
         spots = bit_rot.spots(*node.segments(PLAIN))
         for spot, field in zip(spots[1::3], ("base offset", "length", "leader epoch", "magic"), strict=True):
             spot.flip(field)

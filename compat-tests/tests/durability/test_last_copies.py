@@ -39,7 +39,7 @@ def test_keeps_copy_until_remaining_replica_has_synced(new_machines, way):
     machines.boot(remaining)
     machines.until("the deletion of the old replica", lambda: not removed.segments(TOPIC))
     machines.cut_power(remaining)
-    assert numbers.stored(remaining) == list(range(10))
+    assert numbers.durable(remaining) == list(range(10))
 
 
 @LONG
@@ -53,7 +53,7 @@ def test_leader_has_synced_when_a_new_replica_ends_a_move(new_machines):
     reassign(machines, TOPIC, {0: [2, 4]})
     machines.until("the deletion of the old replica", lambda: not removed.segments(TOPIC))
     machines.cut_power(leader)
-    assert numbers.stored(leader) == list(range(10))
+    assert numbers.durable(leader) == list(range(10))
 
 
 @LONG

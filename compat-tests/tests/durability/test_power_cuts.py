@@ -30,10 +30,12 @@ def test_syncs_first_records_when_restarted_after_kill(new_machines):
 
 
 @pytest.mark.parametrize("file_system", disk.FILE_SYSTEMS)
-def test_keeps_records_when_restarted_after_failed_sync(new_machines, file_system):
-    """Linux marks the failed pages as clean. They stay in the page cache, and no later sync writes them."""
+@pytest.mark.parametrize("size", [20_000, 140_000], ids=["journal", "segments"])
+def test_keeps_records_when_restarted_after_failed_sync(new_machines, file_system, size):
+    """Linux marks the failed pages as clean. They stay in the page cache, and no later sync writes them. Small records
+    are acknowledged from the journal until that sync fails, and large ones wait for it."""
     machines = new_machines("1", file_system)
-    node, numbers, size = machines.nodes[1], Numbers(machines, [1]), 20_000
+    node, numbers = machines.nodes[1], Numbers(machines, [1])
     numbers.write(5, size)
     machines.disks[node].sync()
     machines.disks[node].refuse_writes()
@@ -94,7 +96,7 @@ def test_every_disk_has_records_when_fsync_is_always(new_machines):
     numbers.write(28)
     numbers.until_in_sync()
     machines.cut_power(*nodes.values())
-    assert [numbers.stored(node) for node in nodes.values()] == [list(range(28))] * 3
+    assert [numbers.durable(node) for node in nodes.values()] == [list(range(28))] * 3
     machines.boot(nodes[1], nodes[3])
     machines.boot()
     numbers.assert_everywhere(28)
@@ -124,7 +126,7 @@ def test_most_complete_log_leads_when_all_lose_power(new_machines, late):
         machines.disks[nodes[number]].sync()
     numbers.write(10)
     machines.cut_power(*nodes.values())
-    most = max(len(numbers.stored(node)) for node in nodes.values())
+    most = max(len(numbers.durable(node)) for node in nodes.values())
     assert most >= 20
     machines.boot(*(node for node in nodes.values() if node.number != late))
     machines.boot()

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.disks import journal, logs
 from harness.disks.client import produce_body
 from harness.disks.slow import SlowDisk
 from harness.nodes import view
@@ -28,16 +29,16 @@ pytestmark = [
 
 
 def commits(disk: SlowDisk) -> int:
-    """Returns the number of commits of the journal since the mount."""
+    """Returns the number of commits of ext4's journal since the mount."""
     device = disk.place.stat().st_dev
     name = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").resolve().name
     return int(Path(f"/proc/fs/jbd2/{name}-8/info").read_text().split()[0])
 
 
-def write(broker: Broker, acks: int) -> bool:
+def write(broker: Broker, acks: int, size: int = 5000) -> bool:
     """Writes a record to each partition in one request. True if all were acknowledged."""
     # A record that needs a new block also needs a commit.
-    batch = raw.build_batch([bytes(5000)])
+    batch = raw.build_batch([bytes(size)])
     body = produce_body({("orders", index): batch for index in range(PARTITIONS)}, acks=acks)
     with Connection(broker) as connection:
         [topic] = connection.ask("Produce", 8, body)["Responses"]
@@ -66,27 +67,34 @@ def node(new_broker, slow_disk) -> tuple[Broker, SlowDisk]:
     return broker, disk
 
 
-def test_shares_commits_when_acks_wait_for_many_logs(node):
+@pytest.mark.parametrize("size", [5000, 140_000], ids=["journal", "segments"])
+def test_shares_commits_when_acks_wait_for_many_logs(node, size):
+    """The large records are too large for the broker's own journal, so each log syncs its segment."""
     broker, disk = node
     before = commits(disk)
-    assert write(broker, acks=-1)
+    assert write(broker, acks=-1, size=size)
     assert commits(disk) - before < PARTITIONS / 5
     acknowledged = sizes(broker)
     disk.cut()
     broker.kill()
     disk.limit()
     disk.remount()
-    assert sizes(broker) == acknowledged
+    segments = [broker.segments("orders", index)[0] for index in range(PARTITIONS)]
+    assert [len(journal.restored(segment)) for segment in segments] == acknowledged
+    assert {len(logs.after_power_cut([segment]).records[-1].value) for segment in segments} == {size}
 
 
 @pytest.mark.long
 def test_shares_commits_when_one_producer_pipelines(node):
     broker, disk = node
     count, before = 200, commits(disk)
+    disk.take()
     with Connection(broker) as connection:
         connection.send(*[requests.produce(8, "orders", raw.build_batch([bytes(5000)]))] * count)
         assert [raw.written(connection.response(), "orders")[0] for _ in range(count)] == [0] * count
-    assert 0 < commits(disk) - before < count / 5
+    assert commits(disk) - before < count / 5
+    # A write to the broker's own journal needs no commit, but a flush.
+    assert 0 < disk.take().flushes < count / 5
 
 
 def test_shares_commits_when_a_stop_syncs_many_logs(node):

@@ -31,7 +31,7 @@ def test_every_disk_knows_copies_when_segments_are_gone(new_machines, nodes, fsy
     # Each of the three uploads writes two metadata records. A read alone proves little, because leaders repair the
     # catalog.
     for node in machines.brokers:
-        assert len(logs.surviving(node.segments(METADATA_TOPIC))) >= 6, node
+        assert len(logs.after_power_cut(node.segments(METADATA_TOPIC)).records) >= 6, node
     machines.boot()
     machines.until("a leader", lambda: any(tiering.offset(it, topic, tiering.LATEST) == 35 for it in machines.brokers))
     tiering.check(leader, topic, 0, 35)
@@ -55,4 +55,4 @@ def test_new_replicas_have_synced_when_old_one_is_deleted(new_machines):
     reassign(machines, TOPIC, {0: [2, 3]})
     machines.until("the deletion of the old replica", lambda: not old.segments(TOPIC))
     machines.cut_power(*machines.brokers)
-    assert [numbers.stored(node) for node in new] == [list(range(10))] * 2
+    assert [numbers.durable(node) for node in new] == [list(range(10))] * 2
