@@ -1,4 +1,4 @@
-"""Injects errors into the system calls of a running broker. This needs root."""
+"""Injects errors into the system calls of a broker. This needs root."""
 
 import subprocess
 from contextlib import contextmanager
@@ -21,3 +21,10 @@ def failing_calls(broker, files: list[Path], names: str, error: str):
     finally:
         tracer.terminate()
         tracer.wait()
+
+
+def killing_prefix(broker, file: Path, names: str) -> tuple[str, ...]:
+    """Returns a prefix for the broker's command that kills it before the first of these system calls on the file."""
+    calls = ("-e", f"trace={names}", "-e", f"inject={names}:signal=KILL")
+    # With -D, the broker remains the child of this process.
+    return ("strace", "-D", "-f", "-o", str(broker.directory / "calls.txt"), f"--trace-path={file}", *calls)

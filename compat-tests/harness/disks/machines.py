@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from harness import settings, tiering
+from harness.disks.calls import killing_prefix
 from harness.disks.disk import Disk, private_mounts
 from harness.nodes.broker import STARTED
 from harness.nodes.cluster import Cluster, Node
@@ -131,6 +132,19 @@ class Machines(Cluster):
         self._freeze(nodes)
         for node in nodes:
             node.kill()
+
+    def kill_in_startup(self, node: Node, file: Path, names: str) -> None:
+        """Starts a node, and kills it just before the first of these system calls on the file. The page cache stays."""
+        usual = node.prefix
+        node.prefix = (*usual, *killing_prefix(node, file, names))
+        try:
+            self.begin(node)
+        finally:
+            node.prefix = usual
+        self._running.discard(node)
+        self.until(f"{node} to call {names} on {file}", lambda: not node.alive())
+        status = node.process.returncode
+        assert status == -signal.SIGKILL, f"{node} ended with {status}:\n{node.complaints()}"
 
     def terminate(self, *nodes: Node) -> None:
         """Stops the nodes cleanly, one after the other."""
