@@ -1,10 +1,13 @@
 """Campaigns of power failures and other disk failures."""
 
+from dataclasses import replace
+
 import pytest
 
 from harness import settings
-from harness.campaign.failures import FAMILIES
+from harness.campaign.failures import FAMILIES, disk
 from harness.campaign.plan import Plan
+from harness.disks import journal
 from harness.disks.disk import FILE_SYSTEMS
 
 pytestmark = [
@@ -21,6 +24,17 @@ def test_control_loses_records_when_fsync_is_never(run_campaign):
     assert "lost" in run_campaign(Plan("power-cut", rounds=5, nodes="1", fsync="never")).kinds
 
 
+def test_control_loses_records_when_the_journal_is_not_replayed(new_campaign):
+    def cut_and_remove_keys(scene) -> None:
+        disk.cut_all(scene)
+        journal.prevent_replay(scene.victim.data)
+
+    campaign = new_campaign(Plan("power-cut", nodes="1"))
+    while campaign.can_continue and len(campaign.outcome.rounds) < 5:
+        campaign.play(replace(disk.POWER_CUT, inject=cut_and_remove_keys))
+    assert "lost" in campaign.outcome.kinds, campaign.outcome.report()
+
+
 @pytest.mark.parametrize(
     "plan",
     [
@@ -34,6 +48,19 @@ def test_control_loses_records_when_fsync_is_never(run_campaign):
 )
 def test_keeps_the_promise_in_a_few_rounds(run_campaign, plan):
     assert run_campaign(plan).figures["power cuts"] >= len(plan.deck) - 1
+
+
+@pytest.mark.parametrize(
+    "plan",
+    [
+        Plan("cut-in-replay", rounds=3, nodes="1"),
+        pytest.param(Plan("cut-all-in-replay,lost-journal", rounds=6, fs="xfs", fsync="always"), marks=LONG),
+    ],
+    ids=lambda plan: f"{plan.nodes}-{plan.fs}-{plan.fsync}",
+)
+def test_keeps_the_promise_when_power_fails_during_replays(run_campaign, plan):
+    figures = run_campaign(plan).figures
+    assert figures["power cuts during a replay"] and figures["journal replays"], figures
 
 
 @pytest.mark.long

@@ -1,8 +1,8 @@
 """Injects power failures, failed syncs, hung and full disks, and lost files, on real file systems.
 
 The failures stay within the guarantees of docs/durability.md. Nothing acknowledged may be lost, with one exception: all
-of several nodes lose power at once, without `ottla.acks.all.fsync=always`. Then the records that are on no disk may be
-lost.
+of several nodes lose power at once, without `ottla.acks.all.fsync=always`. Then the records that are on no disk,
+neither in a segment nor in a journal, may be lost.
 """
 
 import random
@@ -26,7 +26,7 @@ from harness.campaign.failure import (
 )
 from harness.campaign.operations import INTERNAL_PARTITIONS, id_of
 from harness.checks.history import RecordId
-from harness.disks import checks, disk, logs
+from harness.disks import checks, disk, journal, logs
 from harness.disks.watched import HANGS, IS_FULL
 from harness.nodes.cluster import Node
 from harness.settings import PATIENCE
@@ -56,6 +56,17 @@ class Offloading(Extension):
         cluster.until(f"offset {end} of {workload.consumed} to be only in the store", is_offloaded)
 
 
+class ReplayCounter(Extension):
+    """Counts the startups that have replayed a journal, so that the report shows whether the campaign has tested it."""
+
+    def close(self) -> None:
+        nodes = [node for cluster in self.site.clusters for node in [*cluster.nodes.values(), *cluster.replaced]]
+        outputs = [file for node in nodes for file in node.directory.glob("*.out")]
+        self.site.figures["journal replays"] = sum(
+            file.read_bytes().count(journal.REPLAYED.encode()) for file in outputs
+        )
+
+
 # ---- steps
 
 
@@ -83,6 +94,9 @@ def cut_power(scene: Scene, *victims: Node) -> None:
     for node in victims:
         sizes = [f"{file.parent.name}/{int(file.stem)}: {file.stat().st_size}" for file in _segments(node)]
         site.notes.append(f"node {node.number} after a cut: {', '.join(sizes)}")
+        incomplete = [file.parent.name for file in journal.incomplete_segments(node.data)]
+        site.notes.append(f"node {node.number} needs its journal for {incomplete}")
+        site.figures["logs that needed the journal"] += len(incomplete)
     if site.bucket:
         # The nodes must not get a chance to delete an object that the history does not know.
         site.bucket.observe(site.history)
@@ -183,6 +197,24 @@ def _cut_in_recovery(scene: Scene, *victims: Node) -> None:
     boot(scene)
 
 
+def _cut_in_replay(scene: Scene, *victims: Node) -> None:
+    """A replay takes only milliseconds, so a power failure at a random time of the startup seldom hits it. Each node is
+    therefore stopped before one of the replay's system calls, unless its segments lack nothing."""
+    _flow(scene)
+    cut_power(scene, *victims)
+    # The number of draws depends on the timing, so they must not use the failure's random number generator.
+    dice = random.Random(scene.dice.random())
+    replaying = {node: files for node in victims if (files := journal.incomplete_segments(node.data))}
+    for node, segments in replaying.items():
+        step, (file, names) = dice.choice(list(journal.replay_steps(dice.choice(segments)).items()))
+        scene.site.notes.append(f"node {node.number} loses power before {step}: {file}")
+        scene.cluster.kill_in_startup(node, file, names)
+    if replaying:
+        cut_power(scene, *victims)
+        scene.site.figures["power cuts during a replay"] += 1
+    boot(scene)
+
+
 def _failed_sync(scene: Scene) -> None:
     """The node restarts without a reboot. Its page cache then has pages that never reached the disk."""
     cluster, victim = scene.cluster, scene.victim
@@ -238,6 +270,17 @@ def _lost_files(scene: Scene) -> None:
             scene.site.figures["logs with lost files"] += 1
 
 
+def _lost_journal(scene: Scene) -> str | None:
+    """The other replicas have all records, so even a loss that the node cannot notice must do no harm."""
+    _stop_somehow(scene)
+    harm, corrupt = scene.dice.choice(list((journal.CORRUPTIONS | journal.SILENT_CORRUPTIONS).items()))
+    if not (scene.victim.data / journal.FILE).exists():
+        return None
+    corrupt(scene.victim.data)
+    scene.site.figures["lost journals"] += 1
+    return f"({harm})"
+
+
 def _lost_voter(scene: Scene) -> str:
     _stop_somehow(scene)
     harm = scene.dice.choice(list(logs.VOTER_CORRUPTIONS))
@@ -247,7 +290,7 @@ def _lost_voter(scene: Scene) -> str:
     return f"with a {harm}"
 
 
-NEEDS = Needs(disks=True, extensions=(Offloading,))
+NEEDS = Needs(disks=True, extensions=(Offloading, ReplayCounter))
 _ALWAYS = (unless_ottla, unless_combined)
 _failure = partial(Failure, family=FAMILY, form=Form.SEQUENCE, needs=NEEDS, obstacles=_ALWAYS)
 _of_several = partial(_failure, obstacles=(*_ALWAYS, unless_several_nodes))
@@ -260,12 +303,15 @@ DECK = [
     *2 * [_failure("kill-and-cut", _kill_and_cut)],
     _failure("restart-and-cut", _restart_and_cut),
     *2 * [_failure("cut-in-recovery", lambda scene: _cut_in_recovery(scene, scene.victim))],
+    *2 * [_failure("cut-in-replay", lambda scene: _cut_in_replay(scene, scene.victim))],
     *2 * [_failure("failed-sync", _failed_sync)],
     _failure("hung-disk", _hung_disk, needs=NEEDS | Needs(properties={"ottla.log.dir.hang.timeout.ms": "2000"})),
     _failure("full-disk", _full_disk),
     *3 * [_of_several("lost-files", _lost_files)],
+    _of_several("lost-journal", _lost_journal),
     _failure("lost-voter", _lost_voter, obstacles=(*_ALWAYS, unless_several_nodes, unless_static)),
     *2 * [POWER_CUT_ALL, _of_all("cut-all-with-a-late-node", _cut_all_with_a_late_node)],
     _of_all("cut-all-in-recovery", lambda scene: _cut_in_recovery(scene, *scene.cluster.nodes.values()), role=None),
+    _of_all("cut-all-in-replay", lambda scene: _cut_in_replay(scene, *scene.cluster.nodes.values()), role=None),
 ]
 FAILURES = DECK
