@@ -212,6 +212,22 @@ def test_waits_for_the_operator_when_the_journal_is_lost(new_machines, corruptio
     orders.assert_complete()
 
 
+@mounts
+@pytest.mark.parametrize("stop", ["terminate", pytest.param("kill", marks=LONG)])
+def test_restores_records_when_the_lost_journal_is_put_back(new_machines, stop):
+    """The message about the loss tells the operator to stop the broker and restore the files."""
+    machines, orders = after_power_failure(new_machines, "xfs", 1)
+    node = orders.node
+    backup = (file := node.data / journal.FILE).read_bytes()
+    file.unlink()
+    machines.boot()
+    machines.until("a line about the loss", lambda: bit_rot.lines(node, "has lost records", "restore the files"))
+    getattr(machines, stop)(node)
+    file.write_bytes(backup)
+    machines.boot()
+    orders.assert_complete()
+
+
 def test_leaves_nothing_to_replay_when_stopped_cleanly(new_cluster):
     orders = Orders(new_cluster("1").start(), 3)
     node = orders.node
