@@ -155,6 +155,8 @@ pub(crate) struct Log {
     /// Producer ids and epochs whose transactions a salvage has aborted because it had no snapshot. Later
     /// snapshots repeat that guessed outcome.
     guessed: BTreeSet<(i64, i16)>,
+    /// The last record that a failure has destroyed at each offset. Only the oracle reads it.
+    pub(crate) destroyed: BTreeMap<Offset, RecordId>,
     /// The persisted record of a loss of synced records.
     pub(crate) loss: Option<LogLoss>,
     /// If recovery has refused to open the log, its untouched files. This log is then an empty placeholder.

@@ -77,10 +77,7 @@ impl Log {
                 let cut = self.batch_at(rng.between(base, end)).map_or(end, |batch| batch.info.base_offset);
                 self.shorten(at, cut.max(base), rng.permille(500));
             }
-            2 | 3 => {
-                self.shorten(at, base, false);
-                self.files.remove(at);
-            }
+            2 | 3 => self.remove_file(at),
             _ => {
                 self.forget(self.start..Offset::MAX);
                 self.files.clear();
@@ -95,6 +92,12 @@ impl Log {
         let mut pairs = self.files.windows(2);
         let cut = pairs.find(|it| it[0].is_torn || it[0].end < it[1].base).map(|it| it[0].end);
         before.into_iter().find(|base| self.lacks(*base)).or(cut)
+    }
+
+    /// Removes the segment file with this index.
+    pub(crate) fn remove_file(&mut self, at: usize) {
+        self.shorten(at, self.files[at].base, false);
+        self.files.remove(at);
     }
 
     /// True if no failure has left a gap or a torn file before this offset.
@@ -133,7 +136,10 @@ impl Log {
             return;
         }
         let end = self.end_before(restored).max(self.files[at].base);
-        self.forget(end.max(self.start)..self.files[at].end);
+        let offsets = end.max(self.start)..self.files[at].end;
+        let records: Vec<_> = offsets.clone().filter_map(|it| Some((it, self.entry(it)?))).collect();
+        self.destroyed.extend(records);
+        self.forget(offsets);
         self.files[at].end = end;
         self.files[at].is_torn = is_torn;
     }

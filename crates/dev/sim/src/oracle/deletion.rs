@@ -21,6 +21,17 @@ impl PartitionHistory {
         self.deleted_late.iter().filter(is_committed).map(|(offset, _)| *offset).collect()
     }
 
+    /// Treats the records that the elected `log` has lost with its oldest segments as deleted.
+    ///
+    /// Some of them may be uncommitted. A later leader can still commit those, while this replica keeps its
+    /// log start. That leader can also commit other records at their offsets, which this replica must fetch.
+    pub(super) fn accept_lost_start(&mut self, log: &Log) {
+        let committed = log.start().min(self.end());
+        self.deleted = self.deleted.max(committed);
+        let uncommitted = log.destroyed.range(committed..log.start());
+        self.deleted_late.extend(uncommitted.map(|(offset, entry)| (*offset, *entry)));
+    }
+
     /// True if `log` has the committed record at `offset`, or was allowed to delete it.
     pub(super) fn is_in(&self, log: &Log, offset: Offset) -> bool {
         let committed = self.committed[usize::try_from(offset).expect("offsets are not negative")].0;
@@ -102,6 +113,45 @@ impl Oracle {
                 violation("in-sync-have-deleted", what)
             }
             None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ottla_storage_core::BatchInfo;
+    use ottla_types::{Millis, TopicId};
+
+    use super::*;
+    use crate::log::{Batch, Payload, new_batch_info};
+
+    /// Returns a log with the offsets 0 to 13, whose records from 3 on have this leader epoch.
+    fn log(later_epoch: LeaderEpoch) -> Log {
+        let tp = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
+        let mut log = Log::default();
+        for offset in 0..13 {
+            let info = new_batch_info((-1, -1, -1), 1, Millis(0));
+            let info = BatchInfo { base_offset: offset, last_offset: offset, ..info };
+            let batch = Batch::new(info, tp, 1, Arc::new(Payload::Values(vec![1])));
+            log.append(Batch { leader_epoch: if offset < 3 { 0 } else { later_epoch }, ..batch });
+        }
+        log
+    }
+
+    #[test]
+    fn excuses_only_the_lost_records_when_they_are_committed_after_the_election() {
+        let mut elected = log(1);
+        elected.remove_file(0);
+        elected.advance_start(8);
+        for (successor, lacked) in [(log(1), None), (log(2), Some(3))] {
+            let committed = |offset| (successor.entry(offset).expect("the log has no gap"), 0);
+            let mut history = PartitionHistory::default();
+            history.committed.extend((0..3).map(committed));
+            history.accept_lost_start(&elected);
+            history.committed.extend((3..8).map(committed));
+            assert_eq!(history.lacks(Some(&elected), 0, 8), lacked);
         }
     }
 }

@@ -32,8 +32,9 @@ pub(super) struct PartitionHistory {
     /// Every log start offset that a deletion has produced. One from a replica that has missed an unclean
     /// election takes effect only once a leader's log starts exactly there.
     pub(super) log_starts: BTreeSet<Offset>,
-    /// Records that were deleted by replicas that have missed an unclean election. This does not permit the
-    /// deletion of other records at the same offsets.
+    /// Records that were deleted by replicas that have missed an unclean election, or that were uncommitted
+    /// when a log that had lost them with its oldest segments was elected. This does not permit the deletion
+    /// of other records at the same offsets.
     pub(super) deleted_late: Vec<(Offset, RecordId)>,
     /// A follower has skipped the remote records before this offset.
     pub(super) skipped: Offset,

@@ -348,7 +348,7 @@ impl Oracle {
             // The loss of the oldest segments counts as a deletion. In a tiered log it leaves a gap instead.
             let mut deleted = Vec::new();
             if has_lost_start && log.remote_start().is_none() {
-                history.deleted = history.deleted.max(log.start().min(history.end()));
+                history.accept_lost_start(log);
                 if history.durability.is_hit(node, log.start() - 1) {
                     deleted.extend(
                         history.batches.iter().filter(|it| it.info.last_offset < log.start()).cloned(),
