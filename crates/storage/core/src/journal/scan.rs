@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::TopicPartition;
 
-use super::{BLOCK, frame::Frame, header::Header, key::LogKey};
+use super::{BLOCK, CHUNK, frame::Frame, header::Header, key::LogKey};
 
 /// Bytes of a segment that the journal has a copy of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +52,8 @@ pub struct JournalScan {
     numbers: BTreeSet<u64>,
     /// The records of the frames before this number may have been acknowledged.
     confirmed: u64,
+    /// True if the file ends within a chunk that has live frames.
+    is_truncated: bool,
     logs: BTreeMap<LogKey, LiveLog>,
 }
 
@@ -59,7 +61,13 @@ impl JournalScan {
     /// Begins the scan of the journal that has this header.
     #[must_use]
     pub fn new(header: Header) -> Self {
-        Self { header, numbers: BTreeSet::new(), confirmed: header.first_live, logs: BTreeMap::new() }
+        Self {
+            header,
+            numbers: BTreeSet::new(),
+            confirmed: header.first_live,
+            is_truncated: false,
+            logs: BTreeMap::new(),
+        }
     }
 
     /// Adds the chunk that begins at `position` in the file. It may be incomplete, or have any content.
@@ -69,6 +77,8 @@ impl JournalScan {
             let frame = Frame::parse(&chunk[at..], self.header.id);
             let len = frame.as_ref().map_or(BLOCK, |frame| frame.padded_len);
             if let Some(frame) = frame.filter(|frame| frame.number >= self.header.first_live) {
+                // A chunk gets frames only after it has been written in full.
+                self.is_truncated |= chunk.len() < CHUNK;
                 self.add_frame(position + at as u64, frame);
             }
             at += len;
@@ -89,11 +99,12 @@ impl JournalScan {
         }
     }
 
-    /// True if a frame is missing although a later frame shows that it had been written. A power failure
-    /// cannot cause that, so acknowledged records may be lost.
+    /// True if a frame is missing although a later frame shows that it had been written, or if the end of
+    /// the file is missing. A power failure cannot cause that, so acknowledged records may be lost.
     #[must_use]
     pub fn is_corrupt(&self) -> bool {
-        self.numbers.range(..self.confirmed).count() as u64 != self.confirmed - self.header.first_live
+        let found = self.numbers.range(..self.confirmed).count() as u64;
+        self.is_truncated || found != self.confirmed - self.header.first_live
     }
 
     /// True if the journal has no live frames.

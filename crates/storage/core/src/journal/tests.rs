@@ -127,7 +127,6 @@ fn ignores_a_torn_frame_that_was_written_together_with_the_next() {
 #[test]
 fn reports_corruption_when_any_byte_of_a_confirmed_frame_changes() {
     let mut journal = three_frames(0);
-    journal.file.truncate(4 * BLOCK);
     let frame_len = 32 + 29 + 249 + 1;
     for at in (0..frame_len).flat_map(|at| [BLOCK + at, 2 * BLOCK + at]) {
         journal.file[at] ^= 0x10;

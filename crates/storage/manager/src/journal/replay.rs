@@ -69,7 +69,7 @@ impl StoredJournal {
         };
         let size = file.metadata().map_err(StorageError::io("read the size of", &path))?.len();
         for position in (0..).map(chunk_position).take_while(|position| *position < size) {
-            scan.add_chunk(position, &read(position, CHUNK)?);
+            scan.add_chunk(position, &read(position, (size - position).min(CHUNK as u64) as usize)?);
         }
         Ok(Self::Scanned(file, scan))
     }

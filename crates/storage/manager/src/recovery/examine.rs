@@ -427,7 +427,8 @@ fn restore_remote(
     let is_missing = entry.is_none() && offset > state.segments[0].base;
     // The new entry must also be stored if Kafka has moved the log start, or if the old or the new entry has
     // a remote prefix.
-    Ok((is_missing || is_outdated || new_entry.remote.is_some() || remote_before.is_some()).then_some(new_entry))
+    Ok((is_missing || is_outdated || new_entry.remote.is_some() || remote_before.is_some())
+        .then_some(new_entry))
 }
 
 /// Sets the log start, and empties a log that ends before it.

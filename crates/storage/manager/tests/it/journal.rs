@@ -313,7 +313,11 @@ type LoseJournal = fn(&Broker, &[u8]);
 
 #[test]
 fn closes_the_logs_that_depended_on_a_lost_journal() {
-    let losses: [LoseJournal; 4] = [
+    let losses: [LoseJournal; 5] = [
+        |broker, _| {
+            let file = fs::File::options().write(true).open(broker.journal());
+            file.and_then(|file| file.set_len(3 * BLOCK)).expect("truncates");
+        },
         |broker, _| fs::remove_file(broker.journal()).expect("removes"),
         |broker, _| broker.flip_journal_byte(20),
         |broker, _| broker.flip_journal_byte(2 * BLOCK + 100),
