@@ -20,12 +20,12 @@ use super::slow_calls::{DiskCall, SlowCalls};
 use crate::purgatory::pending_ack::AckState;
 
 /// A record that arrives during a write to the journal would have to wait for that write and for its own, so
-/// on a slow disk, up to this many writes overlap.
-const MAX_JOURNAL_WRITES: u128 = 4;
+/// on a slow disk, up to this many writes overlap. The Java producer has as many requests in flight.
+const MAX_JOURNAL_WRITES: u128 = 5;
 
 /// One concurrent write is allowed for each multiple of this time that a write takes, so overlapping never
-/// causes more than 2,000 writes per second. On a fast disk, it would only waste CPU time on smaller writes.
-const TIME_PER_JOURNAL_WRITE: Duration = Duration::from_micros(500);
+/// causes more than 2,500 writes per second. On a fast disk, it would only waste CPU time on smaller writes.
+const TIME_PER_JOURNAL_WRITE: Duration = Duration::from_micros(400);
 
 /// An acknowledgement that waits for the disk.
 struct Waiter {
@@ -325,6 +325,6 @@ mod tests {
     #[test]
     fn overlaps_writes_only_when_they_are_slow() {
         let writes = |micros| concurrent_writes(Duration::from_micros(micros));
-        assert_eq!([0, 900, 1_000, 2_300, 9_000_000].map(writes), [1, 1, 2, 4, 4]);
+        assert_eq!([0, 700, 800, 2_100, 9_000_000].map(writes), [1, 1, 2, 5, 5]);
     }
 }
