@@ -262,6 +262,10 @@ impl Hosting {
         for (replica, reason) in std::mem::take(&mut self.pending_removals) {
             self.remove(&replica, reason);
         }
+        if !is_healthy {
+            // The replicas must stay ineligible, because the failover marks them only once for each hang.
+            replicas.clear();
+        }
         // Skip the retired replicas: a log that was elected during the hang and has been salvaged has a new
         // replica (see `salvage_if_elected`).
         for replica in replicas.into_iter().filter(|replica| replica.is_in_service()) {
