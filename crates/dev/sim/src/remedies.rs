@@ -56,7 +56,7 @@ fn abort_hanging_transactions(world: &mut World) {
         for (producer_id, state) in replica.partition.producers().iter() {
             let Some(start) = state.transaction_start() else { continue };
             // A leader may not know the epoch of a transaction that began in remote storage.
-            let first = log.batch_at(start).filter(|_| state.epoch() < 0);
+            let first = if state.epoch() < 0 { log.batch_at(start) } else { None };
             let epoch = first.map_or(state.epoch(), |batch| batch.info.epoch);
             if world.oracle.transactions.may_hang((producer_id, epoch)) {
                 // This is the epoch that DescribeProducers reports.

@@ -138,12 +138,12 @@ async fn assert_in_flight(limits: Limits, body: &[u8], expected: std::ops::Range
 
 #[tokio::test]
 async fn exceeds_the_request_limit_only_when_the_service_allows_it() {
-    assert_in_flight(Limits::default(), b"m0", 1000..=1000).await;
-    assert_in_flight(Limits::default(), b"w0", 64..=64).await;
+    Box::pin(assert_in_flight(Limits::default(), b"m0", 1000..=1000)).await;
+    Box::pin(assert_in_flight(Limits::default(), b"w0", 64..=64)).await;
 }
 
 #[tokio::test]
 async fn stops_serving_tiny_requests_when_they_hold_half_of_the_budget() {
     let limits = Limits { queued_max_bytes: 1 << 20, ..Limits::default() };
-    assert_in_flight(limits, b"m0", 100..=300).await;
+    Box::pin(assert_in_flight(limits, b"m0", 100..=300)).await;
 }

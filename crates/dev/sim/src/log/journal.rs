@@ -113,7 +113,9 @@ impl Log {
         self.build_producer_snapshot();
         // Whatever the page cache still has of the entries' records is written back before the restart.
         self.dirty.retain(|base| !self.journal.has(*base));
-        if let Some(missing) = self.journal.missing.filter(|_| rng.permille(300)) {
+        if let Some(missing) = self.journal.missing
+            && rng.permille(300)
+        {
             let corrupt = self.batch_at(rng.between(missing, self.journal.live.end - 1));
             self.journal.missing = Some(corrupt.map_or(missing, |it| it.info.base_offset.max(missing)));
         }
