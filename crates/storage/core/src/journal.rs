@@ -14,10 +14,10 @@
 //! earlier frames have been written, and only then are its records acknowledged. It is *live* until the
 //! segments have been synced, after which its space is used again.
 //!
-//! An entry must never be applied to a segment that has since been truncated or replaced. Each entry therefore
-//! carries a [`LogKey`], which is also stored in a file next to the segment, and a log deletes that file
-//! before it changes existing bytes. Because this does not depend on anything in the journal, no stale or
-//! corrupt journal can bring truncated records back.
+//! An entry must never be applied to a segment that has since been truncated or replaced. Each entry
+//! therefore carries a [`LogKey`], which is also stored in a file next to the segment, and a log deletes that
+//! file before it changes existing bytes. Because this does not depend on anything in the journal, no stale
+//! or corrupt journal can bring truncated records back.
 //!
 //! - `header` and `key` encode the file's header and the key files.
 //! - `frame` builds and parses frames.

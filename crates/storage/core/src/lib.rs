@@ -1,4 +1,5 @@
-//! Rules for the contents of a log: leader epochs, producers, the journal, recovery, compaction and retention.
+//! Rules for the contents of a log: leader epochs, producers, the journal, recovery, compaction and
+//! retention.
 //!
 //! This crate has no files, no clock and no tasks, and it does not know whether a log belongs to a leader or
 //! to a follower. `ottla-storage` applies these rules when it opens or repairs a log, and the replica manager

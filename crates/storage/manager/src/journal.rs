@@ -68,7 +68,8 @@ struct Writer<L> {
 struct Progress {
     /// All frames before this number have been written.
     confirmed: u64,
-    /// After a failed write, no further frame is confirmed, because its entries could depend on the lost ones.
+    /// After a failed write, no further frame is confirmed, because its entries could depend on the lost
+    /// ones.
     has_failed: bool,
 }
 
@@ -123,7 +124,10 @@ impl<L> Journal<L> {
     /// cannot take one.
     pub(crate) fn begin_frame(&self) -> Option<OpenFrame<'_, L>> {
         let mut writer = self.writer.lock();
-        let file = writer.file.clone().filter(|_| !self.progress.lock().has_failed)?;
+        if self.progress.lock().has_failed {
+            return None;
+        }
+        let file = writer.file.clone()?;
         let room = writer.space.room().or_else(|| {
             file.grow(writer.space.next_chunk()?).ok()?;
             writer.space.add_chunk();
@@ -247,7 +251,10 @@ impl<L> OpenFrame<'_, L> {
             journal.or_fail(file.write(builder.finish(journal.id, number, confirmed), position))
         });
         journal.builders.lock().push(builder);
-        let Some(mut progress) = journal.wait_for(number).filter(|_| is_written) else { return false };
+        if !is_written {
+            return false;
+        }
+        let Some(mut progress) = journal.wait_for(number) else { return false };
         if position.is_some() {
             progress.confirmed = number + 1;
             journal.progress_changed.notify_all();

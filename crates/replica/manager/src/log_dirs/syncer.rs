@@ -1,8 +1,8 @@
 //! Threads that make records durable before they are acknowledged.
 //!
 //! This is a group commit: all logs that wait at the same time share one write to the log directory's journal
-//! (ADR 0084). A log that cannot use the journal, for example because it has much new data, syncs its segments
-//! on another thread, so that it does not delay the others.
+//! (ADR 0084). A log that cannot use the journal, for example because it has much new data, syncs its
+//! segments on another thread, so that it does not delay the others.
 
 use std::{
     collections::{HashMap, VecDeque},

@@ -5,7 +5,8 @@
 //! effects of a power failure.
 //!
 //! Each pass also syncs the logs that have records in the journal, which frees its space. The same happens
-//! early when the journal is half full. In between, the thread starts the kernel's writeback of appended bytes.
+//! early when the journal is half full. In between, the thread starts the kernel's writeback of appended
+//! bytes.
 
 use std::{io, sync::Arc, time::Duration};
 

@@ -1,8 +1,8 @@
 //! Frames, each of which is one write to the journal.
 //!
-//! A frame begins with a CRC-32C of the rest, the length of its entries, the journal's id, its own number, and
-//! the number of the first frame that was not yet confirmed when it was submitted. The checksum covers the
-//! whole frame, so a torn write is ignored as a whole.
+//! A frame begins with a CRC-32C of the rest, the length of its entries, the journal's id, its own number,
+//! and the number of the first frame that was not yet confirmed when it was submitted. The checksum covers
+//! the whole frame, so a torn write is ignored as a whole.
 
 use std::ops::{Deref, DerefMut};
 

@@ -51,11 +51,14 @@ impl Header {
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
         let (checked, mut rest) = bytes.split_at_checked(CHECKED_BYTES).ok_or(HeaderError::Corrupt)?;
         let is_intact = rest.try_get_u32() == Ok(crc32c::crc32c(checked));
-        let mut fields = checked.strip_prefix(&MAGIC).filter(|_| is_intact).ok_or(HeaderError::Corrupt)?;
+        let (true, Some(mut fields)) = (is_intact, checked.strip_prefix(&MAGIC)) else {
+            return Err(HeaderError::Corrupt);
+        };
         match fields.get_u32() {
-            FORMAT => Some(Self { id: fields.get_u64(), first_live: fields.get_u64() })
-                .filter(|header| header.first_live <= MAX_FRAME_NUMBER)
-                .ok_or(HeaderError::Corrupt),
+            FORMAT => {
+                let header = Self { id: fields.get_u64(), first_live: fields.get_u64() };
+                if header.first_live <= MAX_FRAME_NUMBER { Ok(header) } else { Err(HeaderError::Corrupt) }
+            }
             other => Err(HeaderError::OtherFormat(other)),
         }
     }

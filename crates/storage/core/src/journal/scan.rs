@@ -99,8 +99,9 @@ impl JournalScan {
         }
     }
 
-    /// True if a frame is missing although a later frame shows that it had been written, or if the end of
-    /// the file is missing. A power failure cannot cause that, so acknowledged records may be lost.
+    /// True if a frame is missing although a later frame shows that it had been written, or if the file
+    /// ends within a chunk that has live frames. A power failure cannot cause that, so acknowledged records
+    /// may be lost.
     #[must_use]
     pub fn is_corrupt(&self) -> bool {
         let found = self.numbers.range(..self.confirmed).count() as u64;

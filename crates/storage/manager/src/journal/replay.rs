@@ -13,7 +13,6 @@ use std::{
 use ottla_storage_core::journal::{
     BLOCK, CHUNK, FORMAT, Header, HeaderError, JournalScan, LiveLog, LogKey, chunk_position,
 };
-use rustix::io::Errno;
 
 use super::file::JournalFile;
 use crate::{
@@ -57,8 +56,12 @@ impl StoredJournal {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::Missing),
             opened => opened.map_err(StorageError::io(Operation::Open, &path))?,
         };
-        let read = |position, len| {
-            read_blocks(&file, position, len).map_err(StorageError::io(Operation::Read, &path))
+        let size = file.metadata().map_err(StorageError::io("read the size of", &path))?.len();
+        // A read error may be transient, so it is not treated as corruption, which would give up the records.
+        let read = |position: u64, limit: usize| {
+            let mut bytes = vec![0; (size - position).min(limit as u64) as usize];
+            let read = file.read_exact_at(&mut bytes, position);
+            read.map(|()| bytes).map_err(StorageError::io(Operation::Read, &path))
         };
         let mut scan = match Header::decode(&read(0, BLOCK)?) {
             Ok(header) => JournalScan::new(header),
@@ -67,9 +70,8 @@ impl StoredJournal {
                 return Err(StorageError::OtherJournalFormat { path, found, known: FORMAT });
             }
         };
-        let size = file.metadata().map_err(StorageError::io("read the size of", &path))?.len();
         for position in (0..).map(chunk_position).take_while(|position| *position < size) {
-            scan.add_chunk(position, &read(position, (size - position).min(CHUNK as u64) as usize)?);
+            scan.add_chunk(position, &read(position, CHUNK)?);
         }
         Ok(Self::Scanned(file, scan))
     }
@@ -105,21 +107,6 @@ impl StoredJournal {
         }
         Ok(Some(header))
     }
-}
-
-/// Reads `len` bytes. Blocks that are unreadable or beyond the end of the file are returned as zeros, because a
-/// bad sector matters only if the scan finds that it held a live frame.
-fn read_blocks(file: &File, position: u64, len: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; len];
-    if file.read_exact_at(&mut bytes, position).is_err() {
-        for (block, at) in bytes.chunks_mut(BLOCK).zip((position..).step_by(BLOCK)) {
-            match file.read_at(block, at) {
-                Err(error) if Errno::from_io_error(&error) != Some(Errno::IO) => return Err(error),
-                _ => {}
-            }
-        }
-    }
-    Ok(bytes)
 }
 
 /// Copies a header that the journal has synced to the index store, so that startup notices if the journal is
@@ -160,15 +147,13 @@ impl Replay<'_> {
         let restore = |log: LiveLog| (log.key, self.restore_log(journal, log));
         let mut bytes = 0;
         let mut unreplayed = self.store.changes();
-        let mut has_unreplayed = false;
         for (key, restored) in in_parallel(logs, self.threads, restore) {
             match restored {
                 Ok(written) => bytes += written,
-                // Usually the log or the segment was deleted. If it comes back or becomes readable instead,
-                // it must not pass for complete.
-                Err(error) if error.is_not_found() || error.is_corruption() => {
+                // Usually the log or the segment was deleted. If it comes back instead, it must not pass for
+                // complete.
+                Err(error) if error.is_not_found() => {
                     unreplayed.put(Family::Index, &names::unreplayed_key(key.nonce), &[]);
-                    has_unreplayed = true;
                 }
                 Err(error) => return Err(error),
             }
@@ -176,7 +161,7 @@ impl Replay<'_> {
         if bytes > 0 {
             tracing::info!("Replayed {bytes} bytes from the journal of {}", self.dir.display());
         }
-        if has_unreplayed { unreplayed.commit_synced() } else { Ok(()) }
+        if unreplayed.is_empty() { Ok(()) } else { unreplayed.commit_synced() }
     }
 
     /// Applies the entries of one log if they are still valid. Returns the number of bytes written.
@@ -218,7 +203,7 @@ impl Replay<'_> {
     }
 }
 
-/// True if a replay has dropped the entries with this key, because their segment was missing or unreadable.
+/// True if a replay has dropped the entries with this key, because their segment was missing.
 pub(crate) fn was_not_replayed(store: &Store, key: LogKey) -> Result<bool, StorageError> {
     Ok(store.get(Family::Index, &names::unreplayed_key(key.nonce))?.is_some())
 }

@@ -1,13 +1,13 @@
 //! Makes the appends to a log durable through the log directory's [journal](crate::journal).
 //!
-//! Appends know nothing about the journal. When an acknowledgement needs them to be durable, the new bytes are
-//! copied from the segment file, which is in the page cache, into a frame.
+//! Appends know nothing about the journal. When an acknowledgement needs them to be durable, the new bytes
+//! are copied from the segment file, which is in the page cache, into a frame.
 //!
-//! A log can use the journal only for its active segment, and only after it has *joined*: the segment has been
-//! synced once, so that its file survives a power failure, and a key file says which entries belong to it. The
-//! log *leaves* the journal before existing bytes of a segment change. A key is replaced or removed only after
-//! all bytes of its entries have been synced in the segment, so an entry that is still being written when its
-//! key becomes invalid can be acknowledged all the same.
+//! A log can use the journal only for its active segment, and only after it has *joined*: the segment has
+//! been synced once, so that its file survives a power failure, and a key file says which entries belong to
+//! it. The log *leaves* the journal before existing bytes of a segment change. A key is replaced or removed
+//! only after all bytes of its entries have been synced in the segment, so an entry that is still being
+//! written when its key becomes invalid can be acknowledged all the same.
 
 use std::{
     os::unix::fs::FileExt,
@@ -59,8 +59,10 @@ impl LogReader {
         let Some(cursor) = cursor.filter(|cursor| cursor.key.is_none() && cursor.position > 0) else {
             return;
         };
-        // Startup would find no directory for these entries, or would ignore them.
-        if self.is_removed() || self.is_future() || has_kafka_index(&self.segment_path(cursor.segment)) {
+        // Startup would find no directory for these entries, or would ignore them. A symbolic link may lead
+        // to a disk that is not mounted yet.
+        let has_no_directory = self.is_removed() || self.is_future() || self.path().is_symlink();
+        if has_no_directory || has_kafka_index(&self.segment_path(cursor.segment)) {
             return;
         }
         let joined = self.shared.journal.new_key(cursor.segment).and_then(|key| {
@@ -102,8 +104,8 @@ impl LogReader {
         Ok(())
     }
 
-    /// Stops the journal from keeping the records of a log that is closed or removed. The caller must hold the
-    /// `syncing` lock.
+    /// Stops the journal from keeping the records of a log that is closed or removed. The caller must hold
+    /// the `syncing` lock.
     pub(crate) fn forget_journal(self: &Arc<Self>) {
         self.state.write().journal = None;
         self.shared.journal.forget(self);

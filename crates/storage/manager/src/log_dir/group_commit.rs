@@ -27,8 +27,8 @@ impl LogDir {
     /// same time.
     ///
     /// Logs that cannot use the journal are passed to `bypass` instead, before the write if possible. That
-    /// happens if a log has much unsynced data or has not [joined](LogReader::join_journal) the journal, and if
-    /// the journal is full or has failed. The caller must sync these logs with [`LogReader::sync_up_to`].
+    /// happens if a log has much unsynced data or has not [joined](LogReader::join_journal) the journal, and
+    /// if the journal is full or has failed. The caller must sync these logs with [`LogReader::sync_up_to`].
     pub fn write_journal(
         &self,
         logs: Vec<Arc<LogReader>>,
@@ -84,7 +84,8 @@ impl LogDir {
         self.shared.journal.alarm.get_or_init(|| alarm);
     }
 
-    /// True if the journal will soon be full unless [`checkpoint_journal`](Self::checkpoint_journal) is called.
+    /// True if the journal will soon be full unless [`checkpoint_journal`](Self::checkpoint_journal) is
+    /// called.
     #[must_use]
     pub fn journal_needs_checkpoint(&self) -> bool {
         self.shared.journal.needs_checkpoint()

@@ -81,7 +81,8 @@ pub(crate) enum JournalUse {
     None,
     /// The journal has been replayed, or no longer matters because Kafka has used the log since.
     Finished,
-    /// The journal is missing or corrupt, or was replayed without this log, so the log may lack acknowledged records at its end.
+    /// The journal is missing or corrupt, or was replayed without this log, so the log may lack acknowledged
+    /// records at its end.
     Lost,
 }
 
@@ -240,8 +241,9 @@ fn journal_use(shared: &SharedDir, dir: &Path, listing: &Listing) -> Result<Jour
     let Some(key) = read_key(dir)?.filter(|key| key.journal == shared.journal.id()) else {
         return Ok(JournalUse::Lost);
     };
-    let has_segment = listing.segments.iter().any(|&(base, _)| base == key.segment);
-    Ok(if has_segment && was_not_replayed(&shared.store, key)? {
+    // If the log begins after the key's segment, retention has deleted that.
+    let needs_segment = listing.segments.first().is_some_and(|&(base, _)| base <= key.segment);
+    Ok(if needs_segment && was_not_replayed(&shared.store, key)? {
         JournalUse::Lost
     } else {
         JournalUse::Finished

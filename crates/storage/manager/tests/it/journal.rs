@@ -1,5 +1,6 @@
-//! The write-ahead journal. A power failure is imitated by dropping the logs and removing the bytes from their
-//! segments that were appended after the last sync. The tests in `compat-tests` use real power failures.
+//! The write-ahead journal. A power failure is imitated by dropping the logs and removing the bytes from
+//! their segments that were appended after the last sync. The tests in `compat-tests` use real power
+//! failures.
 
 use std::{
     cell::RefCell,
@@ -323,7 +324,8 @@ fn closes_the_logs_that_depended_on_a_lost_journal() {
         |broker, _| broker.flip_journal_byte(2 * BLOCK + 100),
         |broker, old| fs::write(broker.journal(), old).expect("writes"),
     ];
-    for lose in losses {
+    // Only the truncated journal still has a frame that can be replayed.
+    for (lose, log_end) in losses.into_iter().zip([3, 2, 2, 2, 2]) {
         let mut broker = Broker::new(2);
         let old_journal = fs::read(broker.journal()).expect("reads");
         assert!(broker.produce(0, 100));
@@ -332,20 +334,21 @@ fn closes_the_logs_that_depended_on_a_lost_journal() {
         broker.truncate(1, 0);
         broker.cut_power();
         lose(&broker, &old_journal);
-        let files = broker.files.log_files();
+        let mut files = None;
         for _ in 0..2 {
             broker.start();
             assert_eq!(broker.logs.iter().map(Log::is_closed).collect::<Vec<_>>(), [true, false]);
             let problem = broker.logs[0].reader().loss_description().expect("is closed");
             assert!(problem.contains("ottla-journal was lost"), "{problem}");
+            let files = files.get_or_insert_with(|| broker.files.log_files());
             broker.stop();
-            assert_eq!(broker.files.log_files(), files);
+            assert!(broker.files.log_files() == *files, "a closed log has changed");
         }
         broker.start();
         salvage(&mut broker.logs[0]);
         broker.kill();
         broker.start();
-        assert_eq!((broker.logs[0].is_closed(), broker.logs[0].log_end()), (false, 2));
+        assert_eq!((broker.logs[0].is_closed(), broker.logs[0].log_end()), (false, log_end));
     }
 }
 
@@ -380,6 +383,33 @@ fn closes_a_log_whose_files_were_absent_during_the_replay() {
         broker.start();
         assert!(broker.logs[0].is_closed(), "{absent}");
     }
+}
+
+#[test]
+fn closes_a_log_whose_newest_segment_is_lost_before_a_checkpoint_knows_it() {
+    let mut broker = Broker::new(1);
+    broker.dir().checkpoint().expect("writes");
+    broker.logs[0].roll().expect("rolls");
+    assert!(!broker.produce(0, 100) && broker.produce(0, 100));
+    let newest = broker.logs[0].reader().segment_path(1);
+    broker.kill();
+    fs::remove_file(newest).expect("removes");
+    broker.start();
+    assert!(broker.logs[0].is_closed());
+}
+
+#[test]
+fn keeps_the_journal_when_a_segment_cannot_be_written() {
+    let mut broker = Broker::new(1);
+    assert!(broker.produce(0, 100));
+    let segment = broker.logs[0].reader().segment_path(0);
+    broker.cut_power();
+    let elsewhere = broker.files.path().join("elsewhere");
+    fs::rename(&segment, &elsewhere).and_then(|()| fs::create_dir(&segment)).expect("replaces");
+    LogDir::open(broker.files.path(), DirOptions::default(), broker.files.clock.clone()).expect_err("fails");
+    fs::remove_dir(&segment).and_then(|()| fs::rename(&elsewhere, &segment)).expect("restores");
+    broker.start();
+    broker.assert_complete();
 }
 
 #[test]
