@@ -116,14 +116,16 @@ async fn unregister(client: &Client, id: i32, console: &mut Console) -> Result<(
 
 /// Prints a table of nodes. The columns for host and rack are as wide as their longest value.
 fn list(cluster: &Cluster, controllers: bool, console: &mut Console) {
-    let width = |lengths: &mut dyn Iterator<Item = usize>, none| lengths.max().unwrap_or(none);
+    let width =
+        |lengths: &mut dyn Iterator<Item = usize>, default_width| lengths.max().unwrap_or(default_width);
     let host_width = width(&mut cluster.nodes.iter().map(|node| node.address.0.chars().count()), 100);
     let racks = cluster.nodes.iter().filter_map(|node| node.rack.as_ref());
-    let racks = width(&mut racks.map(|rack| rack.chars().count()), 10);
+    let rack_width = width(&mut racks.map(|rack| rack.chars().count()), 10);
     let mut row = |[id, host, port, rack, state, kind]: [&str; 6]| {
         let state = if controllers { String::new() } else { format!("{state:<10} ") };
-        console
-            .line(format_args!("{id:<10} {host:<host_width$} {port:<10} {rack:<racks$} {state}{kind:<15}"));
+        console.line(format_args!(
+            "{id:<10} {host:<host_width$} {port:<10} {rack:<rack_width$} {state}{kind:<15}"
+        ));
     };
     row(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]);
     for Node { id, address: (host, port), rack, fenced } in &cluster.nodes {

@@ -248,7 +248,7 @@ impl<'a> Check {
                 }
                 MatchResult::Fits | MatchResult::MayFit => may_fit = true,
                 MatchResult::Fails(failure) => {
-                    if reason.as_ref().is_none_or(|known| known.is_other_type() && !failure.is_other_type()) {
+                    if reason.as_ref().is_none_or(|known| known.is_wrong_type() && !failure.is_wrong_type()) {
                         reason = Some(failure);
                     }
                 }

@@ -232,7 +232,7 @@ impl Log {
             // than a new one without them.
             if shared.has_room_for_producers(self.reader.state.read().snapshots.unstored_bytes()) {
                 // Neither rewrite the log start offset nor sync the index store.
-                checkpoint::store_one(&self.reader, false, false)?;
+                checkpoint::write_to_store(&self.reader, false, false)?;
             }
             // Write the leader epochs now, because this log will get no further checkpoint.
             checkpoint::write_epochs(&self.reader)?;

@@ -89,7 +89,8 @@ impl Manifest {
             "the plug-in has encrypted the segment, and Ottla cannot decrypt it. Read it with Kafka",
         )?;
         let metadata = document.remote_log_segment_metadata;
-        let layout = document.segment_indexes.layout(metadata.as_ref().and_then(|fields| fields.ottla))?;
+        let layout =
+            document.segment_indexes.layout(metadata.as_ref().and_then(|fields| fields.checksums))?;
         require(layout.total() <= MAX_INDEXES_BYTES, "the manifest states indexes that are too large")?;
         let log_bytes = document.chunk_index.original_file_size;
         Ok(Self {

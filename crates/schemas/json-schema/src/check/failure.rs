@@ -91,7 +91,7 @@ impl Failure<'_> {
     }
 
     /// True if the value itself has the wrong type.
-    pub(super) fn is_other_type(&self) -> bool {
+    pub(super) fn is_wrong_type(&self) -> bool {
         matches!(self.rule, Rule::Type(..)) && self.path.is_empty()
     }
 

@@ -224,7 +224,7 @@ impl SegmentRewrite {
         // Write the checkpoint without the log start offset (`false`), and sync it (`true`). A full disk or a
         // lack of file descriptors is ignored, because startup then verifies the new segment until a later
         // checkpoint covers it.
-        checkpoint::write_one(reader, false, true).or_else(StorageError::ignore_if_temporary)?;
+        checkpoint::write_with_epoch_file(reader, false, true).or_else(StorageError::ignore_if_temporary)?;
         Ok(old)
     }
 

@@ -195,7 +195,7 @@ impl Log {
         state.epochs_changed = true;
         drop(state);
         // Sync the checkpoint, without rewriting the log start offset.
-        Ok(checkpoint::write_one(&self.reader, false, true)?)
+        Ok(checkpoint::write_with_epoch_file(&self.reader, false, true)?)
     }
 
     /// Replaces the segment at `base` by a new one, to which `write` adds the batches for the given offsets.

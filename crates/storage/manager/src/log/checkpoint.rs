@@ -15,7 +15,7 @@
 //!   synced, which stays valid after a power failure.
 //!
 //! The periodic checkpoint of a log directory calls [`stage`] for each changed log, commits the write batch,
-//! and then calls [`mark_committed`]. [`write_one`] does all three for a single log, for operations that
+//! and then calls [`mark_committed`]. [`write_to_store`] does all three for a single log, for operations that
 //! cannot wait.
 //!
 //! The module also writes two of Kafka's files, `leader-epoch-checkpoint` and a producer snapshot, so that a
@@ -67,7 +67,7 @@ pub(crate) struct Checkpoint {
     pub(crate) latest_snapshot: Option<Offset>,
     pub(crate) synced_snapshot: Option<Offset>,
     /// True if no batch of a producer with an id came after the latest snapshot.
-    pub(crate) covers_log_end: bool,
+    pub(crate) snapshot_covers_log_end: bool,
     /// Number of entries of the active segment's index, which is stored in chunks.
     pub(crate) index_entries: usize,
     pub(crate) index_interval: u32,
@@ -107,7 +107,7 @@ impl Checkpoint {
             dir_unsynced: state.dir_unsynced,
             latest_snapshot: snapshots.latest.as_ref().map(|(offset, _)| *offset),
             synced_snapshot: snapshots.synced.as_ref().map(|(offset, _)| *offset),
-            covers_log_end: snapshots.covers_log_end,
+            snapshot_covers_log_end: snapshots.covers_log_end,
             index_entries: state.index.len(),
             index_interval: state.index.interval(),
             index_end: state.index.end(),
@@ -137,7 +137,7 @@ impl Checkpoint {
         out.push(VERSION);
         out.extend_from_slice(&RESERVED);
         out.push(u8::from(self.dir_unsynced));
-        out.push(u8::from(self.covers_log_end));
+        out.push(u8::from(self.snapshot_covers_log_end));
         out.extend_from_slice(self.topic_id.0.as_bytes());
         let snapshots = [self.latest_snapshot, self.synced_snapshot].map(|offset| offset.unwrap_or(-1));
         for number in [self.log_start, self.log_end, self.recovery_point, snapshots[0], snapshots[1]] {
@@ -168,7 +168,7 @@ impl Checkpoint {
         let mut reader = Reader(bytes);
         (reader.u8()? == VERSION && reader.bytes(RESERVED.len())? == RESERVED).then_some(())?;
         let dir_unsynced = reader.u8()? == 1;
-        let covers_log_end = reader.u8()? == 1;
+        let snapshot_covers_log_end = reader.u8()? == 1;
         let topic_id = TopicId(uuid::Uuid::from_slice(reader.bytes(16)?).ok()?);
         let log_start = reader.i64()?;
         let log_end = reader.i64()?;
@@ -201,7 +201,7 @@ impl Checkpoint {
             dir_unsynced,
             latest_snapshot,
             synced_snapshot,
-            covers_log_end,
+            snapshot_covers_log_end,
             index_entries,
             index_interval,
             index_end,
@@ -225,8 +225,8 @@ pub(crate) struct PendingCheckpoint {
 pub(crate) fn stage(reader: &LogReader, state: &LogState, changes: &mut Changes<'_>) -> PendingCheckpoint {
     let partition = reader.partition();
     let mut checkpoint = Checkpoint::from_state(state, reader.topic_id());
-    let snapshots_version = &state.snapshots;
-    let snapshots_fit = reader.shared.has_room_for_producers(snapshots_version.unstored_bytes());
+    let snapshots = &state.snapshots;
+    let snapshots_fit = reader.shared.has_room_for_producers(snapshots.unstored_bytes());
     if !snapshots_fit {
         // Without snapshots, the next startup rebuilds the producer state from the log.
         checkpoint.latest_snapshot = None;
@@ -234,8 +234,8 @@ pub(crate) fn stage(reader: &LogReader, state: &LogState, changes: &mut Changes<
     }
     changes.put(Family::Index, &names::checkpoint_key(partition), &checkpoint.to_bytes());
     stage_index(reader, state, changes);
-    if snapshots_fit && snapshots_version.version != snapshots_version.stored_version {
-        for (slot, snapshot) in [(0, &snapshots_version.latest), (1, &snapshots_version.synced)] {
+    if snapshots_fit && snapshots.version != snapshots.stored_version {
+        for (slot, snapshot) in [(0, &snapshots.latest), (1, &snapshots.synced)] {
             let key = names::snapshot_key(partition, slot);
             match snapshot {
                 Some((_, bytes)) => changes.put(Family::Index, &key, bytes),
@@ -258,8 +258,7 @@ pub(crate) fn stage(reader: &LogReader, state: &LogState, changes: &mut Changes<
         generation: state.index.generation(),
     };
     // The snapshot version that the index store will have after the commit.
-    let snapshots_version =
-        if snapshots_fit { snapshots_version.version } else { snapshots_version.stored_version };
+    let snapshots_version = if snapshots_fit { snapshots.version } else { snapshots.stored_version };
     PendingCheckpoint { stored_index, snapshots_version, sealed, checkpoint }
 }
 
@@ -317,20 +316,20 @@ pub(crate) fn mark_committed(reader: &LogReader, written: PendingCheckpoint) {
 ///
 /// Because the store also contains the leader epochs, a failure to write `leader-epoch-checkpoint` only marks
 /// the log as dirty, and the next checkpoint retries the file.
-pub(crate) fn write_one(
+pub(crate) fn write_with_epoch_file(
     reader: &Arc<LogReader>,
     include_log_start: bool,
     synced: bool,
 ) -> Result<(), StorageError> {
-    store_one(reader, include_log_start, synced).inspect_err(|_| reader.mark_dirty())?;
+    write_to_store(reader, include_log_start, synced).inspect_err(|_| reader.mark_dirty())?;
     if write_epochs(reader).is_err() {
         reader.mark_dirty();
     }
     Ok(())
 }
 
-/// Same as [`write_one`], but does not write `leader-epoch-checkpoint`.
-pub(crate) fn store_one(
+/// Same as [`write_with_epoch_file`], but does not write `leader-epoch-checkpoint`.
+pub(crate) fn write_to_store(
     reader: &LogReader,
     include_log_start: bool,
     synced: bool,
@@ -465,7 +464,7 @@ mod tests {
             dir_unsynced: true,
             latest_snapshot: Some(85),
             synced_snapshot: None,
-            covers_log_end: true,
+            snapshot_covers_log_end: true,
             index_entries: 7,
             index_interval: 4096,
             index_end: End { relative: 30, position: 15, digest: 5, has_gaps: true },

@@ -213,7 +213,7 @@ impl LogReader {
         }
         changes.commit()?;
         // Neither rewrite the log start offset, which is already durable, nor sync the index store.
-        checkpoint::write_one(self, false, false)?;
+        checkpoint::write_with_epoch_file(self, false, false)?;
         Ok(dropped.last().map(|segment| segment.base))
     }
 }

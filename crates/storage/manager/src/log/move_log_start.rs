@@ -138,7 +138,7 @@ impl Log {
         start.apply_remote(&mut state);
         drop(state);
         // Write the log start together with the checkpoint, and sync both.
-        checkpoint::write_one(&self.reader, true, true)?;
+        checkpoint::write_with_epoch_file(&self.reader, true, true)?;
         drop(checkpointing);
         self.reader.write_kafka_snapshot_if_tiered()
     }

@@ -202,7 +202,7 @@ impl Log {
             (std::mem::replace(&mut *state, new_state), must_store_log_start, must_sync)
         };
         // Write without a sync (`false`), which follows below once the lock is released.
-        if let Err(error) = checkpoint::store_one(&self.reader, must_store_log_start, false) {
+        if let Err(error) = checkpoint::write_to_store(&self.reader, must_store_log_start, false) {
             self.restore_state(old_state, &error);
             return Err(error);
         }

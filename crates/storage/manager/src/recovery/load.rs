@@ -296,7 +296,7 @@ pub(crate) fn finish(
         let _one_at_a_time = shared.checkpointing.lock();
         let is_shorter = checkpoint.is_some_and(|stale| log.log_end() < stale.recovery_point);
         // The arguments: do not write the log start, and sync only if the log has lost synced records.
-        checkpoint::write_one(&reader, false, is_shorter || was_closed)?;
+        checkpoint::write_with_epoch_file(&reader, false, is_shorter || was_closed)?;
     }
     if examined.report.recovered > 0 || checkpoint.is_none() || examined.is_stale {
         reader.mark_dirty();

@@ -104,7 +104,7 @@ pub(crate) fn valid_snapshots(
         let Some(bytes) = checkpoint::read_snapshot(&reader.shared.store, reader.partition(), slot)? else {
             continue;
         };
-        let covers_log_end = slot == LATEST && checkpoint.covers_log_end;
+        let covers_log_end = slot == LATEST && checkpoint.snapshot_covers_log_end;
         let offset = match offset <= valid_to {
             // No producer with an id wrote between the snapshot and the checkpoint's log end, so the snapshot
             // also holds at that later offset.

@@ -134,7 +134,8 @@ pub(super) struct Metadata {
     txn_idx_empty: bool,
     /// Our checksums. They are nested here because the plug-in rejects unknown keys at the top level of a
     /// manifest, but ignores this object.
-    pub(super) ottla: Option<IndexChecksums>,
+    #[serde(rename = "ottla")]
+    pub(super) checksums: Option<IndexChecksums>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ottla_generation: Option<Generation>,
 }
@@ -177,7 +178,7 @@ impl Metadata {
             event_timestamp_ms: segment.started.0,
             segment_leader_epochs: segment.epochs.iter().copied().collect(),
             txn_idx_empty: segment.has_no_aborts,
-            ottla: checksums,
+            checksums,
             ottla_generation: generation,
         }
     }
