@@ -98,8 +98,7 @@ impl Log {
             return Ok(());
         }
         let path = self.reader.path().join(names::PARTITION_METADATA);
-        // `true`: sync the file.
-        text::replace(&path, text::partition_metadata_text(topic_id).as_bytes(), true)?;
+        text::replace_synced(&path, text::partition_metadata_text(topic_id).as_bytes())?;
         let producers = self.reader.producers_at_start()?.unwrap_or_default();
         self.reader.set_topic_id(topic_id);
         if self.is_closed() {
@@ -231,8 +230,8 @@ impl Log {
             // If the disk is too full for the producer snapshots, keep the old checkpoint, which is better
             // than a new one without them.
             if shared.has_room_for_producers(self.reader.state.read().snapshots.unstored_bytes()) {
-                // Neither rewrite the log start offset nor sync the index store.
-                checkpoint::write_to_store(&self.reader, false, false)?;
+                let options = checkpoint::CheckpointOptions { include_log_start: false, sync: false };
+                checkpoint::write_to_store(&self.reader, options)?;
             }
             // Write the leader epochs now, because this log will get no further checkpoint.
             checkpoint::write_epochs(&self.reader)?;

@@ -169,8 +169,12 @@ pub(crate) fn log_start_key(partition: &TopicPartition) -> Vec<u8> {
     key(b'l', partition, &[])
 }
 
-/// Key of a producer snapshot. Slot 0 is the latest snapshot, slot 1 the latest one whose batches are all
-/// synced.
+/// Slot of a log's latest producer snapshot.
+pub(crate) const LATEST_SLOT: u8 = 0;
+/// Slot of the latest producer snapshot whose batches are all synced.
+pub(crate) const SYNCED_SLOT: u8 = 1;
+
+/// Key of the producer snapshot in [`LATEST_SLOT`] or [`SYNCED_SLOT`].
 pub(crate) fn snapshot_key(partition: &TopicPartition, slot: u8) -> Vec<u8> {
     key(b'p', partition, &[slot])
 }

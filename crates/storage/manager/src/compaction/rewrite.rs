@@ -28,7 +28,12 @@ use crate::{
     },
     disk::gradual_delete::mark_deleted_if_exists,
     error::{Operation, StorageError},
-    log::{checkpoint, old_segment::OldSegment, reader::LogReader, state::Segment},
+    log::{
+        checkpoint::{self, CheckpointOptions},
+        old_segment::OldSegment,
+        reader::LogReader,
+        state::Segment,
+    },
     segment::{
         file_cache::{SealedIndex, SegmentHandle},
         index::Index,
@@ -221,10 +226,10 @@ impl SegmentRewrite {
         // through the old handle. The old files are therefore removed by their `.deleted` names.
         let old = self.old_segments.iter().map(|old| OldSegment::new(reader, &old.handle)).collect();
         sync_dir()?;
-        // Write the checkpoint without the log start offset (`false`), and sync it (`true`). A full disk or a
-        // lack of file descriptors is ignored, because startup then verifies the new segment until a later
-        // checkpoint covers it.
-        checkpoint::write_with_epoch_file(reader, false, true).or_else(StorageError::ignore_if_temporary)?;
+        // A full disk or a lack of file descriptors is ignored, because startup then verifies the new segment
+        // until a later checkpoint covers it.
+        let options = CheckpointOptions { include_log_start: false, sync: true };
+        checkpoint::write_with_epoch_file(reader, options).or_else(StorageError::ignore_if_temporary)?;
         Ok(old)
     }
 

@@ -83,8 +83,7 @@ impl MetaProperties {
                 .expect("writing to a string cannot fail");
         }
         writeln!(text, "node.id={}\nversion=1", self.node_id).expect("writing to a string cannot fail");
-        // `true` syncs the file and its directory.
-        text::replace(&dir.join(FILE), text.as_bytes(), true)
+        text::replace_synced(&dir.join(FILE), text.as_bytes())
     }
 
     /// Formats `dir` as a log directory: creates it if needed, and writes the file. Returns an error if it is

@@ -33,6 +33,16 @@ pub(crate) fn replace(path: &Path, bytes: &[u8], sync: bool) -> Result<(), Stora
     Ok(())
 }
 
+/// Calls [`replace`], and syncs the file and its directory.
+pub(crate) fn replace_synced(path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
+    replace(path, bytes, true)
+}
+
+/// Calls [`replace`] without a sync, for files that may be lost in a power failure.
+pub(crate) fn replace_unsynced(path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
+    replace(path, bytes, false)
+}
+
 /// Syncs a file or a directory.
 pub(crate) fn sync_path(path: &Path) -> Result<(), StorageError> {
     fs::File::open(path).and_then(|file| file.sync_all()).map_err(StorageError::io(Operation::Sync, path))

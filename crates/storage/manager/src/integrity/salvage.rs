@@ -24,7 +24,13 @@ use crate::{
     compaction::{rewrite::SegmentRewrite, transfers::IoThrottle},
     error::{ReadError, StorageError},
     integrity::lost_markers::GapBatches,
-    log::{Log, checkpoint, epochs, reader::LogReader, state::CorruptRange},
+    log::{
+        Log,
+        checkpoint::{self, CheckpointOptions},
+        epochs,
+        reader::LogReader,
+        state::CorruptRange,
+    },
     recovery::{
         examine::{ExaminedLog, LogLocation, examine, format_ranges},
         load,
@@ -194,8 +200,8 @@ impl Log {
         epochs::assign(&mut state.epochs, epoch, from);
         state.epochs_changed = true;
         drop(state);
-        // Sync the checkpoint, without rewriting the log start offset.
-        Ok(checkpoint::write_with_epoch_file(&self.reader, false, true)?)
+        let options = CheckpointOptions { include_log_start: false, sync: true };
+        Ok(checkpoint::write_with_epoch_file(&self.reader, options)?)
     }
 
     /// Replaces the segment at `base` by a new one, to which `write` adds the batches for the given offsets.

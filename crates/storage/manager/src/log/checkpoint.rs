@@ -34,7 +34,7 @@ use crate::{
         reader::LogReader,
         state::{LogState, Segment, StoredIndexPrefix},
     },
-    names,
+    names::{self, LATEST_SLOT, SYNCED_SLOT},
     segment::{
         file_cache::{SealedIndex, SegmentHandle},
         index::{CHUNK, End, Index},
@@ -51,13 +51,15 @@ const VERSION: u8 = 3;
 /// Unused bytes after the version.
 const RESERVED: [u8; 3] = [0; 3];
 /// Stored as the size of a sealed segment that compaction was about to replace, so that recovery verifies its
-/// file.
+/// file. It equals the size of an empty segment.
 pub(crate) const UNVERIFIED: u64 = 0;
 
 /// State of a log at its last checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) topic_id: TopicId,
+    /// The first offset on disk, like Kafka's *local* log start offset. Unlike Kafka's log start offset, it
+    /// ignores DeleteRecords and the records in remote storage.
     pub(crate) log_start: Offset,
     pub(crate) log_end: Offset,
     pub(crate) recovery_point: Offset,
@@ -118,8 +120,8 @@ impl Checkpoint {
     }
 
     /// Returns the first offset that recovery must find in a segment file, considering only the segments from
-    /// index `index` on. Skips segments that are empty, or that compaction was about to merge into an earlier
-    /// one, because their files may be missing without any loss of records.
+    /// index `index` on. Skips segments of size 0, which are either empty or marked as [`UNVERIFIED`] because
+    /// compaction was about to merge them. Either way, the file may be missing without any loss of records.
     pub(crate) fn first_required_offset(&self, index: usize) -> Offset {
         let needed = self.segments.iter().skip(index).find(|segment| segment.size != UNVERIFIED);
         needed.map_or(self.log_end, |segment| segment.base.min(self.log_end))
@@ -215,6 +217,7 @@ impl Checkpoint {
 /// The updates to apply to a log's in-memory state once its checkpoint is committed.
 pub(crate) struct PendingCheckpoint {
     stored_index: StoredIndexPrefix,
+    /// The version of the producer snapshots that the store has after the commit.
     snapshots_version: u32,
     sealed: Vec<(Arc<SegmentHandle>, Arc<Index>)>,
     checkpoint: Checkpoint,
@@ -235,7 +238,7 @@ pub(crate) fn stage(reader: &LogReader, state: &LogState, changes: &mut Changes<
     changes.put(Family::Index, &names::checkpoint_key(partition), &checkpoint.to_bytes());
     stage_index(reader, state, changes);
     if snapshots_fit && snapshots.version != snapshots.stored_version {
-        for (slot, snapshot) in [(0, &snapshots.latest), (1, &snapshots.synced)] {
+        for (slot, snapshot) in [(LATEST_SLOT, &snapshots.latest), (SYNCED_SLOT, &snapshots.synced)] {
             let key = names::snapshot_key(partition, slot);
             match snapshot {
                 Some((_, bytes)) => changes.put(Family::Index, &key, bytes),
@@ -257,7 +260,6 @@ pub(crate) fn stage(reader: &LogReader, state: &LogState, changes: &mut Changes<
         entries: state.index.len(),
         generation: state.index.generation(),
     };
-    // The snapshot version that the index store will have after the commit.
     let snapshots_version = if snapshots_fit { snapshots.version } else { snapshots.stored_version };
     PendingCheckpoint { stored_index, snapshots_version, sealed, checkpoint }
 }
@@ -311,42 +313,44 @@ pub(crate) fn mark_committed(reader: &LogReader, written: PendingCheckpoint) {
     }
 }
 
-/// Writes one log's checkpoint now, and also its log start offset if `include_log_start` is true. The caller
-/// must hold the log directory's checkpoint lock.
-///
-/// Because the store also contains the leader epochs, a failure to write `leader-epoch-checkpoint` only marks
-/// the log as dirty, and the next checkpoint retries the file.
+/// How the checkpoint of a single log is written.
+#[derive(Clone, Copy)]
+pub(crate) struct CheckpointOptions {
+    /// Whether to write the log start offset too. For a tiered log, the caller must first make the producer
+    /// snapshot at the first offset on disk the latest snapshot, because that one is stored with the offset.
+    pub(crate) include_log_start: bool,
+    /// Whether to sync the store, so that the checkpoint survives a power failure.
+    pub(crate) sync: bool,
+}
+
+/// Calls [`write_to_store`], and then updates `leader-epoch-checkpoint`. If either fails, the log is marked
+/// as dirty, so that the next checkpoint tries again. A failure to write the file is not returned, because
+/// the store also contains the leader epochs.
 pub(crate) fn write_with_epoch_file(
     reader: &Arc<LogReader>,
-    include_log_start: bool,
-    synced: bool,
+    options: CheckpointOptions,
 ) -> Result<(), StorageError> {
-    write_to_store(reader, include_log_start, synced).inspect_err(|_| reader.mark_dirty())?;
+    write_to_store(reader, options).inspect_err(|_| reader.mark_dirty())?;
     if write_epochs(reader).is_err() {
         reader.mark_dirty();
     }
     Ok(())
 }
 
-/// Same as [`write_with_epoch_file`], but does not write `leader-epoch-checkpoint`.
-pub(crate) fn write_to_store(
-    reader: &LogReader,
-    include_log_start: bool,
-    synced: bool,
-) -> Result<(), StorageError> {
+/// Writes one log's checkpoint to the store now. The caller must hold the log directory's checkpoint lock.
+pub(crate) fn write_to_store(reader: &LogReader, options: CheckpointOptions) -> Result<(), StorageError> {
     let mut changes = reader.shared.store.changes();
     let pending = {
         let state = reader.state.read();
-        if include_log_start {
-            // A tiered log also stores the producers before its log start. The callers that write such a log
-            // start have made that snapshot the latest one.
+        if options.include_log_start {
+            // A tiered log also stores the state of its producers as of its first offset on disk.
             let at_start = if state.remote_start.is_some() { state.snapshots.latest.as_ref() } else { None };
             let producers = at_start.map(|(_, producers)| producers.clone()).unwrap_or_default();
             LogStart::from_state(&state, producers).put(reader, &mut changes);
         }
         stage(reader, &state, &mut changes)
     };
-    if synced {
+    if options.sync {
         changes.commit_synced()?
     } else {
         changes.commit()?
@@ -407,8 +411,8 @@ pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), StorageError> {
 /// takes over the directory rebuilds its producer state from the whole log. Without any snapshot, Kafka would
 /// assume that a cleanly closed log has no producers.
 pub(crate) fn ensure_kafka_snapshot(reader: &LogReader) -> Result<(), StorageError> {
-    // A tiered log needs the real state at its local start instead, because transactions may have begun in
-    // the remote records.
+    // A tiered log needs the real state at its first offset on disk (`log_start`) instead, because
+    // transactions may have begun in the remote records.
     if reader.state.read().remote_start.is_some() {
         let is_there = reader.path().join(names::kafka_snapshot(reader.log_start())).exists();
         return if is_there { Ok(()) } else { reader.write_kafka_snapshot_if_tiered() };
@@ -426,8 +430,8 @@ pub(crate) fn ensure_kafka_snapshot(reader: &LogReader) -> Result<(), StorageErr
     LogStart { offset: start, ..LogStart::default() }.write_kafka_snapshot(reader)
 }
 
-/// Reads one of Ottla's own producer snapshots from the index store. Slot 0 has the latest snapshot, and slot
-/// 1 the latest one whose batches are all synced.
+/// Reads one of Ottla's own producer snapshots from the index store. `slot` is [`LATEST_SLOT`] or
+/// [`SYNCED_SLOT`].
 pub(crate) fn read_snapshot(
     store: &Store,
     partition: &TopicPartition,

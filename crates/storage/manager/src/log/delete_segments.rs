@@ -10,7 +10,13 @@ use ottla_types::{Millis, Offset, millis};
 use crate::{
     disk::gradual_delete::{deleted_path, mark_deleted_if_exists, remove_if_there},
     error::StorageError,
-    log::{Log, checkpoint, old_segment::OldSegment, reader::LogReader, state::Segment},
+    log::{
+        Log,
+        checkpoint::{self, CheckpointOptions},
+        old_segment::OldSegment,
+        reader::LogReader,
+        state::Segment,
+    },
     names,
     segment::partition_files::kafka_files,
     store::Family,
@@ -212,8 +218,9 @@ impl LogReader {
             changes.delete_range(Family::Index, &from, &to);
         }
         changes.commit()?;
-        // Neither rewrite the log start offset, which is already durable, nor sync the index store.
-        checkpoint::write_with_epoch_file(self, false, false)?;
+        // The log start offset is already durable.
+        let options = CheckpointOptions { include_log_start: false, sync: false };
+        checkpoint::write_with_epoch_file(self, options)?;
         Ok(dropped.last().map(|segment| segment.base))
     }
 }

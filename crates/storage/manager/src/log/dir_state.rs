@@ -220,7 +220,7 @@ impl<L> DirState<L> {
         changes.delete(Family::Index, &names::checkpoint_key(partition));
         changes.delete(Family::Index, &names::log_start_key(partition));
         changes.delete(Family::Index, &names::loss_key(partition));
-        for slot in [0, 1] {
+        for slot in [names::LATEST_SLOT, names::SYNCED_SLOT] {
             changes.delete(Family::Index, &names::snapshot_key(partition, slot));
         }
         // The chunks of the active index, the sealed indexes, and the aborted transactions.

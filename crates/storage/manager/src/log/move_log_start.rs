@@ -22,7 +22,8 @@ use ottla_types::Offset;
 use crate::{
     error::StorageError,
     log::{
-        Log, checkpoint,
+        Log,
+        checkpoint::{self, CheckpointOptions},
         log_start::{LogStart, RemoteStart},
         reader::LogReader,
         state::LogState,
@@ -137,8 +138,8 @@ impl Log {
         state.aborted_end = state.aborted_end.min(start.offset);
         start.apply_remote(&mut state);
         drop(state);
-        // Write the log start together with the checkpoint, and sync both.
-        checkpoint::write_with_epoch_file(&self.reader, true, true)?;
+        let options = CheckpointOptions { include_log_start: true, sync: true };
+        checkpoint::write_with_epoch_file(&self.reader, options)?;
         drop(checkpointing);
         self.reader.write_kafka_snapshot_if_tiered()
     }

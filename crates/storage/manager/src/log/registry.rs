@@ -184,6 +184,6 @@ impl SharedDir {
     ) -> Result<(), StorageError> {
         let kept: Vec<_> = lines.iter().filter_map(|(p, line)| Some((p, select_offset(line)?))).collect();
         let text = text::offsets_text(kept.into_iter());
-        self.files.with_descriptor_retry(|| text::replace(&self.path.join(name), text.as_bytes(), true))
+        self.files.with_descriptor_retry(|| text::replace_synced(&self.path.join(name), text.as_bytes()))
     }
 }

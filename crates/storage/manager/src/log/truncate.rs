@@ -17,7 +17,9 @@ use crate::{
     disk::gradual_delete::remove_if_there,
     error::{Operation, StorageError},
     log::{
-        Log, checkpoint, epochs,
+        Log,
+        checkpoint::{self, CheckpointOptions},
+        epochs,
         log_start::LogStart,
         reader::{LogReader, verify::SKIP_NONE},
         state::{LogState, NO_TIMESTAMP, Segment},
@@ -201,8 +203,9 @@ impl Log {
             let must_sync = must_store_log_start || state.recovery_point > new_state.log_end;
             (std::mem::replace(&mut *state, new_state), must_store_log_start, must_sync)
         };
-        // Write without a sync (`false`), which follows below once the lock is released.
-        if let Err(error) = checkpoint::write_to_store(&self.reader, must_store_log_start, false) {
+        // The sync follows below, once the lock is released.
+        let options = CheckpointOptions { include_log_start: must_store_log_start, sync: false };
+        if let Err(error) = checkpoint::write_to_store(&self.reader, options) {
             self.restore_state(old_state, &error);
             return Err(error);
         }

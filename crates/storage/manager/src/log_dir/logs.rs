@@ -108,8 +108,8 @@ impl LogDir {
         let file = path.join(names::PARTITION_METADATA);
         let text = text::partition_metadata_text(topic_id);
         let prepared = self.shared.forget_previous(partition).and_then(|()| {
-            // `false`: the file is not synced here, but by the first sync of the log.
-            self.shared.files.with_descriptor_retry(|| text::replace(&file, text.as_bytes(), false))
+            // The file is not synced here, but by the first sync of the log.
+            self.shared.files.with_descriptor_retry(|| text::replace_unsynced(&file, text.as_bytes()))
         });
         prepared.inspect_err(|_| {
             // If this cleanup fails too, the next creation or the next startup removes the directory.

@@ -153,7 +153,7 @@ impl Log {
             let EpochEnd { epoch, end_offset } = self.reader.state.read().end_of_files();
             let contents =
                 format!("{} {} {epoch} {end_offset}\n", self.topic_id(), self.partition().partition);
-            text::replace(&path.join(RESYNC_FILE), contents.as_bytes(), true)?;
+            text::replace_synced(&path.join(RESYNC_FILE), contents.as_bytes())?;
         }
         // Remove the files before the loss is stored. `LogLoss::End` means that the log is a valid prefix of
         // the partition and lacks only its end, which is true of an empty log but not of these files.

@@ -71,7 +71,7 @@ impl Cleanup {
             fs::File::create(&path).map_err(StorageError::io("create", &path))?;
             // Also create `leader-epoch-checkpoint`, without a sync. If that file is missing when the index
             // store is lost, recovery expects the log to begin at 0.
-            text::replace(&reader.path().join(names::EPOCHS), text::epochs_text(&[]).as_bytes(), false)
+            text::replace_unsynced(&reader.path().join(names::EPOCHS), text::epochs_text(&[]).as_bytes())
                 .or_else(StorageError::ignore_if_temporary)?;
         }
         Ok(())

@@ -269,7 +269,7 @@ pub(crate) fn repair_topic_id(
         "{} is corrupt and is being rewritten with the topic id {id}. Check the disk",
         path.display()
     );
-    text::replace(&path, expected.as_bytes(), true).or_else(StorageError::ignore_if_temporary)?;
+    text::replace_synced(&path, expected.as_bytes()).or_else(StorageError::ignore_if_temporary)?;
     Ok(Some(id))
 }
 

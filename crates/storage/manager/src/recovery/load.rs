@@ -33,7 +33,7 @@ use crate::{
     error::StorageError,
     log::{
         Log,
-        checkpoint::{self, Checkpoint},
+        checkpoint::{self, Checkpoint, CheckpointOptions},
         log_start::LogStart,
         reader::SharedDir,
         state::{ClosedLogInfo, LogState},
@@ -295,8 +295,9 @@ pub(crate) fn finish(
         // could mistake new batches at the same offsets for the lost ones.
         let _one_at_a_time = shared.checkpointing.lock();
         let is_shorter = checkpoint.is_some_and(|stale| log.log_end() < stale.recovery_point);
-        // The arguments: do not write the log start, and sync only if the log has lost synced records.
-        checkpoint::write_with_epoch_file(&reader, false, is_shorter || was_closed)?;
+        // A sync is needed only if the log has lost synced records.
+        let options = CheckpointOptions { include_log_start: false, sync: is_shorter || was_closed };
+        checkpoint::write_with_epoch_file(&reader, options)?;
     }
     if examined.report.recovered > 0 || checkpoint.is_none() || examined.is_stale {
         reader.mark_dirty();

@@ -26,13 +26,10 @@ use crate::{
         reader::{LogReader, verify::SKIP_ALL, view::SegmentView},
         state::ProducerSnapshots,
     },
+    names::{LATEST_SLOT, SYNCED_SLOT},
     recovery::loader::PartitionLoader,
     segment::scan::{HEADER_WINDOW, Scanner},
 };
-
-/// Slots in the store: the latest snapshot, and the latest one whose batches were synced.
-const LATEST: u8 = 0;
-const SYNCED: u8 = 1;
 
 /// Receives the header of each batch, and the whole of a control batch.
 type Visit<'a> = dyn FnMut(&BatchHeader, Option<&Batch>) + 'a;
@@ -99,12 +96,14 @@ pub(crate) fn valid_snapshots(
 ) -> Result<ProducerSnapshots, StorageError> {
     let mut snapshots = ProducerSnapshots::default();
     let mut newest = None;
-    for (slot, offset) in [(SYNCED, checkpoint.synced_snapshot), (LATEST, checkpoint.latest_snapshot)] {
+    for (slot, offset) in
+        [(SYNCED_SLOT, checkpoint.synced_snapshot), (LATEST_SLOT, checkpoint.latest_snapshot)]
+    {
         let Some(offset) = offset else { continue };
         let Some(bytes) = checkpoint::read_snapshot(&reader.shared.store, reader.partition(), slot)? else {
             continue;
         };
-        let covers_log_end = slot == LATEST && checkpoint.snapshot_covers_log_end;
+        let covers_log_end = slot == LATEST_SLOT && checkpoint.snapshot_covers_log_end;
         let offset = match offset <= valid_to {
             // No producer with an id wrote between the snapshot and the checkpoint's log end, so the snapshot
             // also holds at that later offset.
@@ -115,15 +114,15 @@ pub(crate) fn valid_snapshots(
             false if bytes.is_empty() => valid_to,
             false => continue,
         };
-        if slot == SYNCED {
+        if slot == SYNCED_SLOT {
             snapshots.synced = Some((offset, bytes.clone()));
         }
         snapshots.latest = Some((offset, bytes));
         newest = Some(slot);
     }
     // A version other than 0 makes the next checkpoint write the snapshots again, which is needed unless the
-    // store's `LATEST` slot was usable.
-    snapshots.version = u32::from(newest != Some(LATEST));
+    // store's `LATEST_SLOT` slot was usable.
+    snapshots.version = u32::from(newest != Some(LATEST_SLOT));
     Ok(snapshots)
 }
 

@@ -147,7 +147,7 @@ pub(crate) fn end(dir: &Path, store: &Store, broker_epoch: i64) -> Result<(), St
 pub(crate) fn write_marker(dir: &Path, broker_epoch: i64) -> Result<Option<(u64, i64)>, StorageError> {
     let path = dir.join(names::CLEAN_SHUTDOWN);
     let text = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
-    text::replace(&path, text.as_bytes(), true)?;
+    text::replace_synced(&path, text.as_bytes())?;
     marker_identity(&path)
 }
 

@@ -35,7 +35,7 @@ pub fn check_format(dir: &Path) -> Result<(), StorageError> {
 
 /// Keeps versions without a journal from using the directory until [`reset`] is called.
 pub(crate) fn require_journal(dir: &Path) -> Result<(), StorageError> {
-    text::replace(&dir.join(names::STORE).join(FILE), line(FORMAT_WITH_JOURNAL).as_bytes(), true)
+    text::replace_synced(&dir.join(names::STORE).join(FILE), line(FORMAT_WITH_JOURNAL).as_bytes())
 }
 
 /// Writes the format file of a directory whose journal is empty. The store must have passed [`check_format`].
