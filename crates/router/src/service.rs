@@ -237,8 +237,11 @@ impl Router {
         }
         let principal = session.principal.as_ref().unwrap_or(&self.anonymous).clone();
         let client_id = request_header.client_id.as_deref().unwrap_or_default();
-        let client = || self.meter.client(&mut session.quotas, &principal, client_id, &session.client);
-        let metered = entry.has_quotas.then(client).flatten();
+        let metered = if entry.has_quotas {
+            self.meter.client(&mut session.quotas, &principal, client_id, &session.client)
+        } else {
+            None
+        };
         if metered.is_none() {
             // Without this, the time for sending the response would be charged to the previous request's
             // quotas.

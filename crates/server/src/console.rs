@@ -59,7 +59,7 @@ pub(crate) fn dependencies(node: &NodeContext, bound: &[BoundListener]) -> Optio
         listener: listener.to_owned(),
         own_socket: own.map(reachable),
         peers: node.peers(),
-        tls: config.console.has_tls.then(|| security.tls(ottla_config::ConsoleConfig::LISTENER)).flatten(),
+        tls: if config.console.has_tls { security.tls(ottla_config::ConsoleConfig::LISTENER) } else { None },
         authenticator: node.site_authenticator(ottla_console::site(config), node.password_check()),
         counts,
         metrics: exporter.metrics().clone(),

@@ -111,7 +111,7 @@ impl DecisionBuilder<'_, '_> {
             return Err(ApiError::new(ErrorCode::ELECTION_NOT_NEEDED, why));
         }
         let most_complete =
-            (election == Election::Unclean).then(|| self.unclean_winner(topic, index)).flatten();
+            if election == Election::Unclean { self.unclean_winner(topic, index) } else { None };
         let intent = |change: &mut PartitionChangeBuilder<'_>| {
             change.election = election;
             change.most_complete = most_complete;

@@ -282,7 +282,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             (isr.contains(node) || (isr.is_empty() && elr.contains(node))) && (self.may_lead)(*node)
         };
         let preferred =
-            (self.election == Election::Preferred).then(|| self.replicas.first().copied()).flatten();
+            if self.election == Election::Preferred { self.replicas.first().copied() } else { None };
         // The order of choice is the preferred replica if it was requested and all active replicas can reach
         // it, then the current leader, and then the replica that the fewest others fail to reach.
         let preferred = preferred.filter(|node| (self.unreachable_count)(*node) == 0);
@@ -317,7 +317,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         {
             return Some(last);
         }
-        is_unclean_election.then(|| self.replicas.iter().copied().find(is_electable)).flatten()
+        if is_unclean_election { self.replicas.iter().copied().find(is_electable) } else { None }
     }
 
     /// Bumps the leader epoch when the ISR shrinks, which brokers expect before `metadata.version` 3.6-IV0.

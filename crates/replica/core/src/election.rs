@@ -100,7 +100,9 @@ pub fn encode_reports(reports: &[(TopicPartitionId, LogReport)]) -> Bytes {
 
 /// Decodes the value of the field [`REPORTS_TAG`]. `None` if its version is unknown or it is truncated.
 pub fn decode_reports(mut bytes: &[u8]) -> Option<Vec<(TopicPartitionId, LogReport)>> {
-    (bytes.try_get_u8().ok()? == VERSION).then_some(())?;
+    if bytes.try_get_u8().ok()? != VERSION {
+        return None;
+    }
     let mut reports = Vec::new();
     while !bytes.is_empty() {
         let topic = TopicId(Uuid::from_u128(bytes.try_get_u128().ok()?));

@@ -152,8 +152,11 @@ impl Envelope {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         let client_id = inner_header.client_id.as_deref().unwrap_or_default();
-        let begin = || self.meter.begin_forwarded_charge(&client.principal, client_id, inner_header.key);
-        let charge = entry.has_quotas.then(begin).flatten();
+        let charge = if entry.has_quotas {
+            self.meter.begin_forwarded_charge(&client.principal, client_id, inner_header.key)
+        } else {
+            None
+        };
         let inner_ctx = RequestContext {
             api_key: inner_header.key,
             api_version: inner_header.version,

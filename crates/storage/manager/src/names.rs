@@ -34,7 +34,9 @@ pub(crate) fn segment(base: Offset) -> String {
 /// Splits `00000000000000000042.log` into 42 and `log`.
 pub(crate) fn parse_segment(name: &str) -> Option<(Offset, &str)> {
     let (digits, kind) = name.split_once('.')?;
-    (digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit())).then_some(())?;
+    if digits.len() != 20 || !digits.bytes().all(|b| b.is_ascii_digit()) {
+        return None;
+    }
     Some((digits.parse().ok()?, kind))
 }
 
@@ -42,7 +44,9 @@ pub(crate) fn parse_segment(name: &str) -> Option<(Offset, &str)> {
 pub(crate) fn parse_partition(name: &str) -> Option<TopicPartition> {
     let (topic, partition) = name.rsplit_once('-')?;
     let digits = !partition.is_empty() && partition.bytes().all(|b| b.is_ascii_digit());
-    (digits && is_topic_name(topic)).then_some(())?;
+    if !digits || !is_topic_name(topic) {
+        return None;
+    }
     Some(TopicPartition::new(topic, partition.parse().ok()?))
 }
 
@@ -88,7 +92,9 @@ pub(crate) fn is_stray_of(name: &str, partition: &TopicPartition, topic_id: u128
 /// Parses names such as `orders-3.<32 hexadecimal digits>-future`.
 fn parse_renamed(name: &str, ending: &str) -> Option<TopicPartition> {
     let (partition, unique) = name.strip_suffix(ending)?.rsplit_once('.')?;
-    (unique.len() == 32 && unique.bytes().all(|b| b.is_ascii_hexdigit())).then_some(())?;
+    if unique.len() != 32 || !unique.bytes().all(|b| b.is_ascii_hexdigit()) {
+        return None;
+    }
     parse_partition(partition).filter(|parsed| parsed.to_string() == partition)
 }
 

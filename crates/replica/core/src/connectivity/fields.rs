@@ -45,7 +45,9 @@ impl ReachabilityReport {
 
     /// Decodes the field's value. `None` if its version is unknown or it is truncated.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        (bytes.try_get_u8().ok()? == VERSION).then_some(())?;
+        if bytes.try_get_u8().ok()? != VERSION {
+            return None;
+        }
         let keeps_followers = bytes.try_get_u8().ok()? != 0;
         let count = bytes.try_get_u16().ok()?.min(MAX_REPORTED);
         let unreachable = (0..count).map(|_| bytes.try_get_i32().ok()).collect::<Option<_>>()?;
@@ -82,7 +84,9 @@ impl SessionGrant {
 
     /// Decodes the field's value. `None` if its version is unknown or it is invalid.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        (bytes.try_get_u8().ok()? == VERSION).then_some(())?;
+        if bytes.try_get_u8().ok()? != VERSION {
+            return None;
+        }
         let timeout_ms = bytes.try_get_i32().ok().filter(|ms| *ms > 0)?;
         let metadata_offset = bytes.try_get_i64().ok()?;
         let is_unreachable = bytes.try_get_u8().ok()? != 0;

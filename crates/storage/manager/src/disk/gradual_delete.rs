@@ -63,7 +63,7 @@ pub(crate) fn open_if_unused(
     let metadata = fs::symlink_metadata(path).ok()?;
     let is_unshared = metadata.is_file() && metadata.nlink() == 1 && expected(&metadata);
     let may_truncate = is_unshared && metadata.len() > STEP && open_file.strong_count() == 0;
-    may_truncate.then(|| File::options().write(true).open(path).ok()).flatten()
+    if may_truncate { File::options().write(true).open(path).ok() } else { None }
 }
 
 /// Truncates a file step by step, until the remainder is small enough to be freed at once.

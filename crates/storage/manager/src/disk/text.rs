@@ -104,7 +104,9 @@ pub(crate) fn parse_epochs(text: &str) -> Option<Vec<(LeaderEpoch, Offset)>> {
 /// Returns the lines after version and count, or `None` if their number differs from the count.
 fn body(text: &str) -> Option<impl Iterator<Item = &str>> {
     let mut lines = text.lines();
-    (lines.next()? == "0").then_some(())?;
+    if lines.next()? != "0" {
+        return None;
+    }
     let count: usize = lines.next()?.parse().ok()?;
     (lines.clone().count() == count).then_some(lines)
 }

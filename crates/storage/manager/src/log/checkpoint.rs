@@ -168,7 +168,9 @@ impl Checkpoint {
     /// Decodes a checkpoint. Returns `None` if the version is unknown or the bytes are corrupt.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
-        (reader.u8()? == VERSION && reader.bytes(RESERVED.len())? == RESERVED).then_some(())?;
+        if reader.u8()? != VERSION || reader.bytes(RESERVED.len())? != RESERVED {
+            return None;
+        }
         let dir_unsynced = reader.u8()? == 1;
         let snapshot_covers_log_end = reader.u8()? == 1;
         let topic_id = TopicId(uuid::Uuid::from_slice(reader.bytes(16)?).ok()?);
@@ -194,7 +196,9 @@ impl Checkpoint {
         let segments: Vec<_> = (0..reader.count(40)?).map(|_| segment(&mut reader)).collect::<Option<_>>()?;
         let index_end = End::read(&mut reader)?;
         let aborted_end = reader.i64()?;
-        (!segments.is_empty() && reader.0.is_empty()).then_some(())?;
+        if segments.is_empty() || !reader.0.is_empty() {
+            return None;
+        }
         Some(Self {
             topic_id,
             log_start,

@@ -241,7 +241,9 @@ fn put_entries(out: &mut Vec<u8>, entries: &[Entry]) {
 }
 
 fn read_entries(mut reader: Reader<'_>, len: usize) -> Option<Vec<Entry>> {
-    (len.checked_mul(WIDTH)? == reader.0.len()).then_some(())?;
+    if len.checked_mul(WIDTH)? != reader.0.len() {
+        return None;
+    }
     let mut entries: Vec<Entry> = Vec::with_capacity(len);
     for _ in 0..len {
         let relative = reader.u32()?;
@@ -252,7 +254,9 @@ fn read_entries(mut reader: Reader<'_>, len: usize) -> Option<Vec<Entry>> {
                 && last.position < entry.position
                 && last.max_before <= entry.max_before
         });
-        grows.then_some(())?;
+        if !grows {
+            return None;
+        }
         entries.push(entry);
     }
     Some(entries)

@@ -64,7 +64,9 @@ impl ShutdownRecord {
 
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
-        (reader.u8()? == 1).then_some(())?;
+        if reader.u8()? != 1 {
+            return None;
+        }
         let clean = reader.u8()? == 1;
         let marker = (reader.u64()?, reader.i64()?);
         Some(Self { marker: clean.then_some(marker) })

@@ -144,11 +144,14 @@ impl Replica {
     /// this broker does not lead in `epoch`, or if the disk fails.
     #[must_use]
     pub fn expire_remote(&self, epoch: LeaderEpoch, to: Offset) -> bool {
-        let advance =
-            |state: &mut ReplicaState| leads(state, epoch).then(|| self.advance_log_start(state, to));
         // A replica on a hung disk is not told about new leaders, so it may wrongly think that it still
         // leads.
-        let Some(wakeup) = (!self.is_offline()).then(|| self.with(advance)).flatten() else { return false };
+        if self.is_offline() {
+            return false;
+        }
+        let advance =
+            |state: &mut ReplicaState| leads(state, epoch).then(|| self.advance_log_start(state, to));
+        let Some(wakeup) = self.with(advance) else { return false };
         self.wake(wakeup);
         self.view().log_start >= to && self.sync_log_start()
     }
