@@ -42,10 +42,10 @@ pub struct ClientState {
     open_until: AtomicI64,
     has_verified_node: AtomicBool,
     is_proxied: AtomicBool,
-    /// Monotonic time in milliseconds until which Produce requires new producers on this connection to start
-    /// at sequence 0. It is set when a batch is refused for lack of memory and the broker does not remember
-    /// which one. Accepting the producer's next batch would make the client consider the refused one written
-    /// too.
+    /// If a producer's batch is refused and its next batch is accepted, the client considers both written.
+    /// When the broker refuses a batch for lack of memory and cannot remember which one, Produce therefore
+    /// requires new producers on this connection to start at sequence 0, until this monotonic time in
+    /// milliseconds.
     pub(crate) unknown_refusals_until: AtomicI64,
 }
 

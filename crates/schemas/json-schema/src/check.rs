@@ -140,7 +140,7 @@ impl<'a> Check {
             && let Some((keyword, bound)) = bounds::violated_bound(subschema, kind, value.measure())
         {
             if bound.abs() < FIRST_ROUNDED || bound != value.measure() {
-                return Rule::Bound(keyword, bound, value.measure()).fail();
+                return Rule::Bound { keyword, bound, got: value.measure() }.fail();
             }
             self.guesses += 1;
         }

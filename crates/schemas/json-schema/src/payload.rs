@@ -85,7 +85,8 @@ impl PayloadValue<'_> {
         }
     }
 
-    /// Returns the steps of one pass over the whole value.
+    /// Returns the cost of one pass over the whole value in *steps*, the unit of a validation's work budget.
+    /// Each value or key costs one step, plus one for every [`BYTES_PER_STEP`] bytes of its text.
     pub(crate) fn steps(&self) -> usize {
         1 + match self {
             Self::Array(items) => items.iter().map(Self::steps).sum(),
@@ -151,6 +152,8 @@ impl<'a> Visitor<'a> for Builder {
         while let Some(member) = from.next_entry::<PayloadValue<'a>, PayloadValue<'a>>()? {
             members.push(member.into());
         }
+        // The last value of a repeated key must win, but `dedup_by` keeps the first. Reversing puts the last
+        // value first, and the stable sort preserves that order.
         members.reverse();
         members.sort_by(|a, b| a[0].text().cmp(b[0].text()));
         members.dedup_by(|a, b| a[0] == b[0]);

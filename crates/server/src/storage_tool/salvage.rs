@@ -78,7 +78,8 @@ impl Session<'_> {
         } else if lacks_end && is_named && self.confirm(&name, &SalvagePlan::default()) {
             // While its loss is not accepted, such a replica marks itself ineligible for leadership.
             // Accepting it ends that, so that Kafka's controllers can elect the replica.
-            log.set_loss(Some(LogLoss::salvaged(log.loss(), None, log.log_end())))?;
+            let former_start = None; // Only the end of the log is missing, so its start has not moved.
+            log.set_loss(Some(LogLoss::salvaged(log.loss(), former_start, log.log_end())))?;
         }
         verify_all(std::slice::from_ref(log), problems)?;
         for ranges in log.reader().corruption().chunk_by(|a, b| a.segment == b.segment) {

@@ -26,15 +26,29 @@ pub(super) enum Rule<'a> {
     Nesting,
     Type(Kinds, Kind),
     Values,
-    Bound(&'static str, f64, f64),
+    Bound {
+        keyword: &'static str,
+        bound: f64,
+        got: f64,
+    },
     Multiple(f64, &'a Number),
     Pattern(&'a str),
     Unique(usize),
-    Contains(&'static str, f64, f64),
+    /// Too few or too many items match `contains`. `comparison` is "at least" or "at most".
+    Contains {
+        comparison: &'static str,
+        bound: f64,
+        got: f64,
+    },
     Required(&'a str),
     Name(&'a str),
-    Other(Keyword, &'a str),
+    /// The object has a property that a keyword such as `additionalProperties` forbids.
+    ForbiddenProperty {
+        keyword: Keyword,
+        name: &'a str,
+    },
     Not,
+    /// The indexes of two branches of `oneOf` that both match.
     OneOf(usize, usize),
 }
 
@@ -64,7 +78,7 @@ impl<'a> Rule<'a> {
                 )
             }
             Self::Values => "\"enum\" or \"const\" does not have this value".into(),
-            Self::Bound(keyword, bound, got) => format!("\"{keyword}\" is {bound}, but got {got}"),
+            Self::Bound { keyword, bound, got } => format!("\"{keyword}\" is {bound}, but got {got}"),
             Self::Multiple(divisor, got) => format!("{got} is not a multiple of {divisor}"),
             Self::Pattern(pattern) => {
                 format!("the string does not match the pattern '{}'", abbreviate(pattern))
@@ -72,12 +86,14 @@ impl<'a> Rule<'a> {
             Self::Unique(index) => {
                 format!("the items must be unique, but item {index} repeats an earlier one")
             }
-            Self::Contains(side, bound, got) => {
-                format!("{side} {bound} items must fit \"contains\", but {got} do")
+            Self::Contains { comparison, bound, got } => {
+                format!("{comparison} {bound} items must fit \"contains\", but {got} do")
             }
             Self::Required(name) => format!("missing properties '{}'", abbreviate(name)),
             Self::Name(name) => format!("the name '{}' does not fit \"propertyNames\"", abbreviate(name)),
-            Self::Other(role, name) => format!("{} '{}' not allowed", role.as_str(), abbreviate(name)),
+            Self::ForbiddenProperty { keyword, name } => {
+                format!("{} '{}' not allowed", keyword.as_str(), abbreviate(name))
+            }
             Self::Not => "the value fits the schema in \"not\"".into(),
             Self::OneOf(a, b) => format!("the value fits both the branches {a} and {b} of \"oneOf\""),
         }

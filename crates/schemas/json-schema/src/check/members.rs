@@ -107,8 +107,12 @@ impl<'a> Check {
         }
         let limit = |keyword| subschema.rules.limits.get(keyword).copied();
         match (limit("minContains").unwrap_or(1.0), limit("maxContains")) {
-            (least, _) if possible < least => Rule::Contains("at least", least, possible).fail(),
-            (_, Some(most)) if certain > most => Rule::Contains("at most", most, certain).fail(),
+            (least, _) if possible < least => {
+                Rule::Contains { comparison: "at least", bound: least, got: possible }.fail()
+            }
+            (_, Some(most)) if certain > most => {
+                Rule::Contains { comparison: "at most", bound: most, got: certain }.fail()
+            }
             _ => Ok(()),
         }
     }
@@ -169,7 +173,7 @@ impl<'a> Check {
         [key, value]: &'a [PayloadValue<'a>; 2],
     ) -> Outcome<'a> {
         if subschema.rules.kinds == Kinds::NONE {
-            return Rule::Other(keyword, key.text()).fail();
+            return Rule::ForbiddenProperty { keyword, name: key.text() }.fail();
         }
         self.within(subschema, Segment::Name(key.text()), value)
     }

@@ -136,6 +136,8 @@ pub(super) struct Metadata {
     /// manifest, but ignores this object.
     #[serde(rename = "ottla")]
     pub(super) checksums: Option<IndexChecksums>,
+    /// The number of the claim under which the uploading cluster owned the bucket. It is nested here for the
+    /// same reason as the checksums.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ottla_generation: Option<Generation>,
 }

@@ -25,6 +25,9 @@ use crate::{
     },
 };
 
+/// The number that encodes the first member state. Streams groups start at 1 instead.
+const FIRST_STATE: i8 = 0;
+
 /// Returns the key and the value of a record, the latter in schema version 0.
 pub(super) fn encode(group: StrBytes, record: &ModernRecord<Consumer>) -> Encoded {
     let stored = match record {
@@ -178,7 +181,7 @@ fn decode_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> CurrentA
     CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
-        state: member_state(value.state, 0),
+        state: member_state(value.state, FIRST_STATE),
         assigned: tps(&value.assigned_partitions),
         revoking: tps(&value.partitions_pending_revocation),
     }
