@@ -42,18 +42,27 @@ pub fn run(args: &SalvageArgs, clock: Arc<dyn Clock>) -> ExitCode {
             session.salvage(log, &mut problems).map_err(|error| anyhow!("Cannot salvage {name}: {error}"))?;
         }
         problems.iter().try_for_each(|problem| writeln!(io::stdout(), "{problem}"))?;
-        let summary = match session.salvaged {
-            0 => "Nothing was salvaged".to_owned(),
-            _ => format!(
-                "The salvage is complete. Start the broker now, which reports the loss once more. If another replica \
-                 leads, it replaces the salvaged log. If the partition stays without a leader, \
-                 `{UNCLEAN_ELECTION_COMMAND}` elects the salvaged log. In a replicated partition, consumers may then \
-                 read again from the first lost offset"
-            ),
-        };
-        writeln!(io::stdout(), "{summary}")?;
-        Ok(problems.is_empty() && session.declined == 0)
+        let is_complete = problems.is_empty() && session.declined == 0;
+        writeln!(io::stdout(), "{}", summary(session.salvaged, is_complete))?;
+        Ok(is_complete)
     })
+}
+
+/// Returns the last line of the output. `salvaged` is the number of changes that the operator accepted.
+fn summary(salvaged: usize, is_complete: bool) -> String {
+    let next_step = match salvaged {
+        0 => return "Nothing was salvaged".to_owned(),
+        _ if is_complete => "The salvage is complete. Start the broker now",
+        _ => {
+            "The salvage is incomplete, because a change was declined or a problem is listed above. Resolve \
+             that, and run this command again. Then start the broker"
+        }
+    };
+    format!(
+        "{next_step}, which reports the loss once more. If another replica leads, it replaces the salvaged \
+         log. If the partition stays without a leader, `{UNCLEAN_ELECTION_COMMAND}` elects the salvaged log. \
+         In a replicated partition, consumers may then read again from the first lost offset"
+    )
 }
 
 /// Counts the operator's answers so far.
@@ -105,4 +114,16 @@ fn ask() -> io::Result<bool> {
         writeln!(io::stderr(), "no answer. In a script, use --yes")?;
     }
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_completion_only_when_no_problem_remains() {
+        assert!(summary(1, true).starts_with("The salvage is complete. Start the broker now"));
+        assert!(summary(1, false).starts_with("The salvage is incomplete"));
+        assert_eq!(summary(0, false), "Nothing was salvaged");
+    }
 }
