@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt::Write as _, io, path::Path};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use ottla_config::properties::{self, BadEscape};
 use ottla_types::NodeId;
 use uuid::Uuid;
 
@@ -35,7 +36,7 @@ impl MetaProperties {
         let Some(text) = text::read_optional(&path)? else { return Ok(None) };
         let corrupt = |what: String| StorageError::Corrupt { path: path.clone(), what };
         let unsupported = |what: String| StorageError::Unsupported { path: path.clone(), what };
-        let values = parse_properties(&text);
+        let values = parse_properties(&text).map_err(|error| corrupt(format!("{error}. {RESTORE}")))?;
         let value = |key: &str| {
             values.get(key).cloned().ok_or_else(|| corrupt(format!("it has no {key}. {RESTORE}")))
         };
@@ -77,7 +78,7 @@ impl MetaProperties {
     /// Writes and syncs the file. Replaces an existing one.
     pub fn write(&self, dir: &Path) -> Result<(), StorageError> {
         let mut text = String::from("#\n");
-        writeln!(text, "cluster.id={}", self.cluster_id).expect("writing to a string cannot fail");
+        writeln!(text, "cluster.id={}", escape(&self.cluster_id)).expect("writing to a string cannot fail");
         if let Some(id) = self.directory_id {
             writeln!(text, "directory.id={}", URL_SAFE_NO_PAD.encode(id.as_bytes()))
                 .expect("writing to a string cannot fail");
@@ -107,14 +108,24 @@ fn parse_id(text: &str) -> Option<Uuid> {
     Some(Uuid::from_bytes(bytes.try_into().ok()?))
 }
 
-/// Parses `key=value` lines, the subset of Java's properties format that simple keys need.
-fn parse_properties(text: &str) -> BTreeMap<String, String> {
-    text.lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty() && !line.starts_with(['#', '!']))
-        .filter_map(|line| line.split_once(['=', ':']))
-        .map(|(key, value)| (key.trim().to_owned(), value.trim().replace("\\:", ":").replace("\\=", "=")))
-        .collect()
+/// Parses the file. Trailing blanks are ignored except in `cluster.id`, which can be any text.
+fn parse_properties(text: &str) -> Result<BTreeMap<String, String>, BadEscape> {
+    let entries = properties::parse(text)?.into_iter().map(|property| {
+        let value =
+            if property.key == "cluster.id" { property.value } else { property.value.trim().to_owned() };
+        (property.key, value)
+    });
+    Ok(entries.collect())
+}
+
+/// Escapes a value for Java's properties format. The result is ASCII, because Kafka reads the file as
+/// ISO 8859-1.
+fn escape(value: &str) -> String {
+    let escape_unit = |unit: u16| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii_graphic() && byte != b'\\' => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    value.encode_utf16().map(escape_unit).collect()
 }
 
 #[cfg(test)]
@@ -137,6 +148,20 @@ mod tests {
         let other = dir.path().join("a/b");
         meta.format(&other).expect("formats");
         assert_eq!(MetaProperties::read(&other).expect("reads"), Some(meta));
+    }
+
+    #[test]
+    fn preserves_a_cluster_id_with_special_characters() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        for id in [r"a\b\", " a b ", "=a:b#!", "a\nnode.id=2", "\u{e9}\u{1f600}"] {
+            let meta = MetaProperties { cluster_id: id.to_owned(), node_id: 1, directory_id: None };
+            meta.write(dir.path()).expect("writes");
+            assert_eq!(MetaProperties::read(dir.path()).expect("reads"), Some(meta));
+        }
+        let kafka = "version=1\nnode.id=1\ncluster.id=\\ a\\#\\!\\:\\\\\\u00e9\n";
+        std::fs::write(dir.path().join(FILE), kafka).expect("writes");
+        let meta = MetaProperties::read(dir.path()).expect("reads").expect("is there");
+        assert_eq!(meta.cluster_id, " a#!:\\\u{e9}");
     }
 
     #[test]
