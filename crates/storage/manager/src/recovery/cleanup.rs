@@ -1,6 +1,6 @@
 //! The changes that recovery makes to the files of a log, deferred until it has decided to open the log.
 
-use std::{fs, ops::Range};
+use std::{fs, ops::Range, path::Path};
 
 use ottla_types::Offset;
 
@@ -56,14 +56,7 @@ impl Cleanup {
             text::sync_path(&reader.path())?;
         }
         for (base, torn) in &self.truncations {
-            let path = reader.segment_path(*base);
-            let bytes = torn.end - torn.start;
-            tracing::warn!(path = %path.display(), position = torn.start, bytes, "truncated a corrupt tail");
-            let file = fs::File::options()
-                .write(true)
-                .open(&path)
-                .map_err(StorageError::io(Operation::Open, &path))?;
-            file.set_len(torn.start).map_err(StorageError::io("truncate", &path))?;
+            truncate_tail(&reader.segment_path(*base), torn)?;
         }
         if self.needs_empty_segment {
             // An empty file shows where the log begins, even if the index store is lost.
@@ -75,5 +68,38 @@ impl Cleanup {
                 .or_else(StorageError::ignore_if_temporary)?;
         }
         Ok(())
+    }
+}
+
+/// Removes the bytes in `torn` from the end of a segment file.
+fn truncate_tail(path: &Path, torn: &Range<u64>) -> Result<(), StorageError> {
+    let file = fs::File::options().write(true).open(path).map_err(StorageError::io(Operation::Open, path))?;
+    file.set_len(torn.start).map_err(StorageError::io("truncate", path))?;
+    let bytes = torn.end - torn.start;
+    tracing::warn!(path = %path.display(), position = torn.start, bytes, "truncated a corrupt tail");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::{Event, Subscriber};
+    use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+
+    use super::*;
+
+    struct PanicOnEvent;
+
+    impl<S: Subscriber> Layer<S> for PanicOnEvent {
+        fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+            panic!("unexpected log line: {event:?}");
+        }
+    }
+
+    #[test]
+    fn logs_no_truncation_when_it_fails() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let missing = dir.path().join(names::segment(0));
+        let subscriber = tracing_subscriber::registry().with(PanicOnEvent);
+        assert!(tracing::subscriber::with_default(subscriber, || truncate_tail(&missing, &(5..9))).is_err());
     }
 }
