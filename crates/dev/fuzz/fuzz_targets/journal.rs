@@ -104,7 +104,7 @@ fn check_journal(header: Header, file: &[u8], segment_size: u64) {
 fn check_log(log: LiveLog, file_size: u64, segment_size: u64) {
     assert!(is_topic_name(&log.partition.topic) && log.partition.partition >= 0);
     let mut end = segment_size;
-    for extent in log.extents_for(segment_size) {
+    for extent in log.extents_for(segment_size).unwrap_or_default() {
         let len = u64::from(extent.len);
         assert!(len <= MAX_ENTRY_BYTES as u64);
         assert!(extent.source >= (BLOCK + FRAME_HEADER_BYTES) as u64 && extent.source + len <= file_size);

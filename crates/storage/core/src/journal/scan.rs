@@ -15,6 +15,8 @@ pub struct Extent {
     pub len: u32,
     /// The position of the copy in the journal.
     pub source: u64,
+    /// The number of the frame that has the copy.
+    frame: u64,
 }
 
 /// The live entries that have the same key.
@@ -25,23 +27,26 @@ pub struct LiveLog {
     /// The entries apply only if the log's key file still has this key.
     pub key: LogKey,
     extents: Vec<Extent>,
+    /// The number of the first live frame that the journal lacks.
+    first_missing_frame: u64,
 }
 
 impl LiveLog {
     /// Returns the extents to write into a segment file of `size` bytes, in order. They end before the first
     /// one that would leave a gap, as happens if a frame was torn but the next one was not.
+    ///
+    /// Returns `None` if no missing frame explains the gap, because the file has then lost synced bytes.
     #[must_use]
-    pub fn extents_for(mut self, size: u64) -> Vec<Extent> {
+    pub fn extents_for(mut self, size: u64) -> Option<Vec<Extent>> {
         self.extents.sort_unstable();
         let mut end = size;
-        self.extents.retain(|extent| {
-            let is_contiguous = u64::from(extent.position) <= end;
-            if is_contiguous {
-                end = end.max(u64::from(extent.position) + u64::from(extent.len));
+        for (index, extent) in self.extents.iter().enumerate() {
+            if u64::from(extent.position) > end {
+                return (extent.frame > self.first_missing_frame).then(|| self.extents[..index].to_vec());
             }
-            is_contiguous
-        });
-        self.extents
+            end = end.max(u64::from(extent.position) + u64::from(extent.len));
+        }
+        Some(self.extents)
     }
 }
 
@@ -93,9 +98,15 @@ impl JournalScan {
                 partition: TopicPartition::new(entry.topic, entry.partition),
                 key: entry.key,
                 extents: Vec::new(),
+                first_missing_frame: 0,
             });
             let source = position + distance as u64;
-            log.extents.push(Extent { position: entry.position, len: entry.len as u32, source });
+            log.extents.push(Extent {
+                position: entry.position,
+                len: entry.len as u32,
+                source,
+                frame: frame.number,
+            });
         }
     }
 
@@ -124,6 +135,10 @@ impl JournalScan {
     /// Returns the live entries by their keys.
     #[must_use]
     pub fn into_logs(self) -> Vec<LiveLog> {
-        self.logs.into_values().collect()
+        let first_live = self.header.first_live;
+        let present =
+            self.numbers.iter().zip(first_live..).take_while(|(found, expected)| *found == expected);
+        let first_missing_frame = first_live + present.count() as u64;
+        self.logs.into_values().map(|log| LiveLog { first_missing_frame, ..log }).collect()
     }
 }

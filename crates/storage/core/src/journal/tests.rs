@@ -72,7 +72,9 @@ impl Journal {
     /// Returns the segment after a power failure that has left its first `synced` bytes.
     fn replay(&self, synced: usize) -> Vec<u8> {
         let mut segment = self.segment[..synced].to_vec();
-        for extent in self.scan().into_logs().into_iter().flat_map(|log| log.extents_for(synced as u64)) {
+        let extents =
+            |log: LiveLog| log.extents_for(synced as u64).expect("the segment has its synced bytes");
+        for extent in self.scan().into_logs().into_iter().flat_map(extents) {
             assert_eq!(extent.position as usize, segment.len());
             segment.extend_from_slice(&self.file[extent.source as usize..][..extent.len as usize]);
         }
@@ -122,6 +124,15 @@ fn ignores_a_torn_frame_that_was_written_together_with_the_next() {
     assert!(!journal.scan().is_corrupt());
     assert_eq!(journal.replay(0), b"a");
     assert_eq!(journal.scan().next_header().first_live, 3);
+}
+
+#[test]
+fn reports_a_gap_that_no_missing_frame_explains() {
+    let mut journal = three_frames(0);
+    journal.release();
+    assert!(journal.append(b"d", 0));
+    let extents = |size| journal.scan().into_logs().remove(0).extents_for(size).map(|extents| extents.len());
+    assert_eq!([2, 3].map(extents), [None, Some(1)]);
 }
 
 #[test]

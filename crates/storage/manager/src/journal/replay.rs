@@ -149,13 +149,13 @@ impl Replay<'_> {
         let mut unreplayed = self.store.changes();
         for (key, restored) in in_parallel(logs, self.threads, restore) {
             match restored {
-                Ok(written) => bytes += written,
-                // Usually the log or the segment was deleted. If it comes back instead, it must not pass for
-                // complete.
-                Err(error) if error.is_not_found() => {
+                Ok(Some(written)) => bytes += written,
+                Err(error) if !error.is_not_found() => return Err(error),
+                // Usually the log or the segment was deleted. If it comes back instead, or was only shortened,
+                // it must not pass for complete.
+                Ok(None) | Err(_) => {
                     unreplayed.put(Family::Index, &names::unreplayed_key(key.nonce), &[]);
                 }
-                Err(error) => return Err(error),
             }
         }
         if bytes > 0 {
@@ -164,20 +164,21 @@ impl Replay<'_> {
         if unreplayed.is_empty() { Ok(()) } else { unreplayed.commit_synced() }
     }
 
-    /// Applies the entries of one log if they are still valid. Returns the number of bytes written.
-    fn restore_log(&self, journal: &File, log: LiveLog) -> Result<u64, StorageError> {
+    /// Applies the entries of one log if they are still valid. Returns the number of bytes written, or
+    /// `None` if the segment ends before the entries begin.
+    fn restore_log(&self, journal: &File, log: LiveLog) -> Result<Option<u64>, StorageError> {
         let dir = self.dir.join(log.partition.to_string());
         let path = dir.join(names::segment(log.key.segment));
         fs::metadata(&dir).map_err(StorageError::io(Operation::Open, &dir))?;
         if read_key(&dir)? != Some(log.key) {
-            return Ok(0);
+            return Ok(Some(0));
         }
         if has_kafka_index(&path) {
             tracing::warn!(
                 "The journal's records of {} are ignored, because Kafka has used the log since",
                 log.partition
             );
-            return Ok(0);
+            return Ok(Some(0));
         }
         let opened = File::options().write(true).open(&path);
         let segment = opened.map_err(StorageError::io(Operation::Open, &path))?;
@@ -186,11 +187,12 @@ impl Replay<'_> {
             let _ = segment.sync_data();
         }
         let size = segment.metadata().map_err(StorageError::io("read the size of", &path))?.len();
+        let Some(extents) = log.extents_for(size) else { return Ok(None) };
         let mut bytes = Vec::new();
         let mut written = 0;
         // Bytes that seem to be there are written too, because after a failed sync, the page cache can have
         // bytes that will never reach the disk.
-        for extent in log.extents_for(size) {
+        for extent in extents {
             bytes.resize(extent.len as usize, 0);
             let read = journal.read_exact_at(&mut bytes, extent.source);
             read.map_err(StorageError::io(Operation::Read, self.dir.join(names::JOURNAL)))?;
@@ -199,11 +201,11 @@ impl Replay<'_> {
             written += u64::from(extent.len);
         }
         let sync = || segment.sync_data().map_err(StorageError::io(Operation::Sync, &path));
-        self.sync_failure.run_flagged_sync(sync).map(|()| written)
+        self.sync_failure.run_flagged_sync(sync).map(|()| Some(written))
     }
 }
 
-/// True if a replay has dropped the entries with this key, because their segment was missing.
+/// True if a replay has dropped the entries with this key, because their segment was missing or too short.
 pub(crate) fn was_not_replayed(store: &Store, key: LogKey) -> Result<bool, StorageError> {
     Ok(store.get(Family::Index, &names::unreplayed_key(key.nonce))?.is_some())
 }

@@ -126,7 +126,10 @@ impl ExaminedLog {
                 format!("{} is not the file that this broker has written", names::segment(base))
             }
             (None, None) if self.journal == JournalUse::Lost => {
-                format!("{} was lost or is corrupt, so the newest records may be missing", names::JOURNAL)
+                format!(
+                    "{} was lost or is corrupt, or could not be replayed into the log, so the newest records may be missing",
+                    names::JOURNAL
+                )
             }
             _ => format!("the offsets {} are missing", format_ranges(self.plan.missing())),
         }
@@ -215,7 +218,7 @@ pub(crate) fn examine(
         )?,
         has_invalid_checkpoint: stored.is_some() && checkpoint.is_none(),
         has_kafka_files: listing.has_kafka_files,
-        journal: journal_use(shared, &dir, &listing)?,
+        journal: journal_use(shared, &dir, &listing, start)?,
         topic_id,
         checkpoint,
         is_stale,
@@ -229,20 +232,25 @@ pub(crate) fn examine(
     Ok((state, examined))
 }
 
-fn journal_use(shared: &SharedDir, dir: &Path, listing: &Listing) -> Result<JournalUse, StorageError> {
+/// Finds out whether the journal had records that the log lacks. `start` is the stored log start.
+fn journal_use(
+    shared: &SharedDir,
+    dir: &Path,
+    listing: &Listing,
+    start: Offset,
+) -> Result<JournalUse, StorageError> {
     if !listing.has_journal_key {
         return Ok(JournalUse::None);
     }
-    // A log without segments has lost more than the journal, and one that Kafka has opened is Kafka's.
-    let active = listing.segments.last().map(|&(base, _)| base);
-    if listing.newest_kafka_index >= active {
+    // A log that Kafka has opened is Kafka's.
+    if listing.segments.last().is_some_and(|&(active, _)| listing.newest_kafka_index >= Some(active)) {
         return Ok(JournalUse::Finished);
     }
     let Some(key) = read_key(dir)?.filter(|key| key.journal == shared.journal.id()) else {
         return Ok(JournalUse::Lost);
     };
     // If the log begins after the key's segment, retention has deleted that.
-    let needs_segment = listing.segments.first().is_some_and(|&(base, _)| base <= key.segment);
+    let needs_segment = listing.segments.first().map_or(start, |&(base, _)| base) <= key.segment;
     Ok(if needs_segment && was_not_replayed(&shared.store, key)? {
         JournalUse::Lost
     } else {

@@ -399,6 +399,29 @@ fn closes_a_log_whose_newest_segment_is_lost_before_a_checkpoint_knows_it() {
 }
 
 #[test]
+fn closes_a_new_log_whose_only_segment_is_lost() {
+    let mut broker = Broker::new(1);
+    assert!(broker.produce(0, 100));
+    let segment = broker.logs[0].reader().segment_path(0);
+    broker.kill();
+    fs::remove_file(segment).expect("removes");
+    broker.start();
+    assert!(broker.logs[0].is_closed());
+}
+
+#[test]
+fn closes_a_log_whose_segment_ends_before_its_entries_begin() {
+    let mut broker = Broker::new(1);
+    broker.dir().checkpoint().expect("writes");
+    assert!(!broker.produce(0, 200_000) && broker.produce(0, 100));
+    let segment = fs::File::options().write(true).open(broker.logs[0].reader().segment_path(0));
+    broker.kill();
+    segment.and_then(|file| file.set_len(broker.expected[0][0].len() as u64)).expect("truncates");
+    broker.start();
+    assert!(broker.logs[0].is_closed());
+}
+
+#[test]
 fn keeps_the_journal_when_a_segment_cannot_be_written() {
     let mut broker = Broker::new(1);
     assert!(broker.produce(0, 100));
