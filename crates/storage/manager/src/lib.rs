@@ -45,7 +45,7 @@ pub use compaction::rewrite::SegmentRewrite;
 pub use compaction::sealed::{BatchChunk, SealedSegment};
 pub use compaction::transfers::IoThrottle;
 pub use config::{DirOptions, LogConfig};
-pub use disk::background::{BackgroundThrottle, Transfer};
+pub use disk::background::{BackgroundThrottle, SyncKind, Transfer};
 pub use disk::meta_properties::MetaProperties;
 pub use disk::parallel::{MAX_DISK_THREADS, in_parallel};
 pub use disk::space::check_free_space;

@@ -12,7 +12,7 @@ use std::{
 };
 
 use ottla_service::Thread;
-use ottla_storage::{LogDir, LogReader, StorageError};
+use ottla_storage::{LogDir, LogReader, StorageError, SyncKind};
 use ottla_types::ErrorCode;
 use parking_lot::{Condvar, Mutex};
 
@@ -265,7 +265,7 @@ impl SyncState {
             write.durable.iter().for_each(|log| queue.take_served(log, ticket, &mut served));
         }
         served.iter().for_each(|waiter| waiter.pending.complete_step());
-        write.took.inspect(|took| self.record_wait(*took));
+        write.took.inspect(|took| self.record_wait(SyncKind::Journal, *took));
     }
 
     fn schedule_segment_syncs(&self, logs: Vec<Arc<LogReader>>) {
@@ -282,7 +282,7 @@ impl SyncState {
         let started = self.dir.clock().monotonic();
         let is_synced = log.sync_up_to(end).inspect_err(&self.on_failure).is_ok();
         if is_due {
-            self.record_wait(self.dir.clock().monotonic().saturating_sub(started));
+            self.record_wait(SyncKind::Segments, self.dir.clock().monotonic().saturating_sub(started));
         }
         let mut served = Vec::new();
         self.queue.lock().take_served(&log, ticket, &mut served);
@@ -302,8 +302,8 @@ impl SyncState {
         queue.schedule_journal(log);
     }
 
-    fn record_wait(&self, took: Duration) {
-        self.dir.background().record_sync(took);
+    fn record_wait(&self, kind: SyncKind, took: Duration) {
+        self.dir.background().record_sync(kind, took);
         self.slow.add(DiskCall::Sync, took);
     }
 }

@@ -13,6 +13,7 @@ use std::{sync::Arc, time::Duration};
 use ottla_types::Clock;
 use parking_lot::Mutex;
 
+pub use self::backoff::SyncKind;
 use self::backoff::{SLOW_APPEND, ThrottleState};
 
 /// The throttle for background I/O on the disk of one log directory.
@@ -45,8 +46,8 @@ impl BackgroundThrottle {
     }
 
     /// Reports the duration of a sync that has just ended, and that an acknowledgement was waiting for.
-    pub fn record_sync(&self, took: Duration) {
-        self.with(|state, now| state.record_sync(took, now));
+    pub fn record_sync(&self, kind: SyncKind, took: Duration) {
+        self.with(|state, now| state.record_sync(kind, took, now));
     }
 
     /// Reports the duration of an append that has just ended.

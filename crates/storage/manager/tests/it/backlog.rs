@@ -18,7 +18,7 @@ fn reads_cached_backlog_in_full_when_syncs_are_slow() {
     read();
     files.clock.0.fetch_add(2_000, std::sync::atomic::Ordering::Relaxed);
     let _transfer = reader.background().begin();
-    reader.background().record_sync(Duration::from_millis(100));
+    reader.background().record_sync(ottla_storage::SyncKind::Journal, Duration::from_millis(100));
     let slice = read();
     assert_eq!((slice.end, slice.backlog.expect("the records are old").busy), (4, None));
 }

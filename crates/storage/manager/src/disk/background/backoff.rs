@@ -29,6 +29,16 @@ const MAX_STEP: usize = 256 << 10;
 /// disk.
 const STEP_PER_MICRO: u128 = 128;
 
+/// The ways to make records durable. They take different times even on an idle disk, so each is compared only
+/// with its own kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncKind {
+    /// A write to the journal.
+    Journal,
+    /// A sync of a log's segments.
+    Segments,
+}
+
 /// The throttling state of one disk, derived from its background transfers and its foreground appends and
 /// syncs.
 #[derive(Debug, Default)]
@@ -38,8 +48,8 @@ pub(super) struct ThrottleState {
     /// Time up to which transfer time has been accounted for: when a transfer last ended, or began while no
     /// other was running.
     counted_until: Duration,
-    /// Average duration of the syncs that no transfer has overlapped.
-    usual_sync: Option<Duration>,
+    /// Average duration of the syncs that no transfer has overlapped, for each [`SyncKind`].
+    usual_syncs: [Option<Duration>; 2],
     last_sync: Option<Duration>,
     last_delay: Option<Duration>,
     /// Time at which a backlog read (of older data, for a lagging reader) last missed the page cache.
@@ -83,16 +93,18 @@ impl ThrottleState {
     }
 
     /// Records a sync that a client has waited for, and that ends at `now`.
-    pub(super) fn record_sync(&mut self, took: Duration, now: Duration) {
+    pub(super) fn record_sync(&mut self, kind: SyncKind, took: Duration, now: Duration) {
         self.last_sync = Some(now);
+        let usual = self.usual_syncs[kind as usize];
         if self.overlaps(took, now) {
             // The factor 1.5 allows for normal variation. If the usual duration is still unknown, the whole
             // sync counts as a delay, which causes a pause in which it can be measured.
-            self.record_delay(took.saturating_sub(self.usual_sync.unwrap_or_default() * 3 / 2), now);
+            self.record_delay(took.saturating_sub(usual.unwrap_or_default() * 3 / 2), now);
         } else {
             // Cap the sample, so that a single disk stall does not make later delays look normal.
             let average = |usual: Duration| (usual * 7 + took.min(usual * 2)) / 8;
-            self.usual_sync = Some(self.usual_sync.filter(|usual| !usual.is_zero()).map_or(took, average));
+            self.usual_syncs[kind as usize] =
+                Some(usual.filter(|usual| !usual.is_zero()).map_or(took, average));
         }
     }
 
@@ -116,7 +128,8 @@ impl ThrottleState {
     /// Returns the size in bytes of a transfer that takes about as long as a sync. `None` if no client has
     /// waited for a sync lately.
     pub(super) fn step_bytes(&self, now: Duration) -> Option<usize> {
-        let bytes = self.usual_sync.map_or(u128::MAX, |usual| usual.as_micros() * STEP_PER_MICRO);
+        let shortest = self.usual_syncs.iter().flatten().min();
+        let bytes = shortest.map_or(u128::MAX, |usual| usual.as_micros() * STEP_PER_MICRO);
         let bytes = usize::try_from(bytes).unwrap_or(MAX_STEP).clamp(MIN_STEP, MAX_STEP);
         is_recent(self.last_sync, now).then(|| 1 << bytes.ilog2())
     }
@@ -157,7 +170,7 @@ mod tests {
     /// Returns the state of a disk whose syncs take `usual`. The last one has ended at one second.
     fn with_syncs_of(usual: Duration) -> ThrottleState {
         let mut state = ThrottleState::default();
-        state.record_sync(usual, ms(1000));
+        state.record_sync(SyncKind::Segments, usual, ms(1000));
         state
     }
 
@@ -171,7 +184,7 @@ mod tests {
     /// pause.
     fn transfer(state: &mut ThrottleState, at: Duration, sync: Duration) -> Duration {
         state.begin(at);
-        state.record_sync(sync, at + ms(10));
+        state.record_sync(SyncKind::Segments, sync, at + ms(10));
         end_and_pause(state, at + ms(10))
     }
 
@@ -179,6 +192,13 @@ mod tests {
     fn pauses_as_much_as_syncs_have_become_slower() {
         let pause = |sync| transfer(&mut with_syncs_of(ms(4)), ms(2000), ms(sync));
         assert_eq!([4, 6, 7, 10].map(pause), [0, 0, 3, 12].map(ms));
+    }
+
+    #[test]
+    fn owes_nothing_when_segments_are_slower_than_the_journal() {
+        let mut state = with_syncs_of(ms(8));
+        (1001..1100).for_each(|now| state.record_sync(SyncKind::Journal, ms(1), ms(now)));
+        assert_eq!(transfer(&mut state, ms(2000), ms(8)), ms(0));
     }
 
     #[test]
@@ -210,7 +230,7 @@ mod tests {
     fn lets_concurrent_transfers_pause_one_after_the_other() {
         let mut state = with_syncs_of(ms(4));
         (0..3).for_each(|_| state.begin(ms(2000)));
-        state.record_sync(ms(400), ms(2005));
+        state.record_sync(SyncKind::Segments, ms(400), ms(2005));
         let resumes = [2010, 2020, 2030].map(|now| ms(now) + end_and_pause(&mut state, ms(now)));
         assert_eq!(resumes, [2040, 2070, 2100].map(ms));
     }
@@ -220,7 +240,7 @@ mod tests {
         let mut state = with_syncs_of(ms(4));
         for at in (2000..3000).step_by(10) {
             state.begin(ms(at));
-            state.record_sync(ms(900), ms(at + 10));
+            state.record_sync(SyncKind::Segments, ms(900), ms(at + 10));
             assert_eq!(state.end(ms(at + 10)), ms(10));
         }
         assert_eq!(transfer(&mut state, ms(3000), ms(900)), ms(30));
@@ -231,14 +251,14 @@ mod tests {
     fn counts_concurrent_delays_once() {
         let mut state = with_syncs_of(ms(4));
         state.begin(ms(2000));
-        (0..50).for_each(|_| state.record_sync(ms(10), ms(2100)));
+        (0..50).for_each(|_| state.record_sync(SyncKind::Segments, ms(10), ms(2100)));
         assert_eq!(end_and_pause(&mut state, ms(2100)), ms(12));
     }
 
     #[test]
     fn owes_nothing_for_calls_that_no_transfer_overlaps() {
         let mut state = with_syncs_of(ms(4));
-        state.record_sync(ms(500), ms(1600));
+        state.record_sync(SyncKind::Segments, ms(500), ms(1600));
         state.record_append(ms(500), ms(1600));
         assert_eq!(transfer(&mut state, ms(2000), ms(4)), ms(0));
         assert!(transfer(&mut state, ms(3000), ms(10)) > ms(0), "the stall has not become usual");
