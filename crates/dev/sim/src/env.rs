@@ -37,8 +37,14 @@ pub(crate) enum Observation {
     Reports(Vec<(TopicPartitionId, LeaderEpoch)>),
     /// A controller has received a broker's report on its log of a partition that is leaderless in `epoch`.
     Reported { broker_epoch: i64, tp: TopicPartitionId, epoch: LeaderEpoch },
-    /// This broker starts to lead in this epoch.
-    BecameLeader { tp: TopicPartitionId, epoch: LeaderEpoch, high_watermark: Offset, has_lost_start: bool },
+    /// This broker starts to lead in this epoch. If its log has lost its oldest segments, `incomplete_log` is
+    /// that log as it was elected, because retention may move its start again before the oracle sees the disk.
+    BecameLeader {
+        tp: TopicPartitionId,
+        epoch: LeaderEpoch,
+        high_watermark: Offset,
+        incomplete_log: Option<Box<Log>>,
+    },
     /// A replica's high watermark moved.
     HighWatermark { tp: TopicPartitionId, epoch: LeaderEpoch, leads: bool, from: Offset, to: Offset },
     /// A follower in `epoch` removed these records from its disk.

@@ -115,7 +115,7 @@ impl Replica {
                 tp: self.tp,
                 epoch,
                 high_watermark: self.seen_high_watermark,
-                has_lost_start,
+                incomplete_log: has_lost_start.then(|| Box::new(log.clone())),
             });
         }
         self.publish(env, log, &effects);

@@ -169,11 +169,11 @@ impl Oracle {
                 }
                 Ok(())
             }
-            Observation::BecameLeader { tp, epoch, high_watermark, has_lost_start } => {
+            Observation::BecameLeader { tp, epoch, high_watermark, incomplete_log } => {
                 if self.image.topic(OFFSETS_TOPIC).is_some_and(|topic| topic.id == tp.topic) {
                     self.ownership.led(now, node, *epoch);
                 }
-                self.led(node, *tp, (*epoch, *has_lost_start), disks)?;
+                self.led(node, (*tp, *epoch), incomplete_log.as_deref(), disks)?;
                 self.record_synthetic_markers(node, *tp, disks)?;
                 self.keeps_last_values(node, *tp, disks)?;
                 self.inherited(node, *tp, *epoch, *high_watermark, disks)

@@ -332,11 +332,12 @@ impl Oracle {
     pub(super) fn led(
         &mut self,
         node: NodeId,
-        tp: TopicPartitionId,
-        (epoch, has_lost_start): (LeaderEpoch, bool),
+        (tp, epoch): (TopicPartitionId, LeaderEpoch),
+        incomplete_log: Option<&Log>,
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
-        let Some(log) = disks.log(node, tp) else { return Ok(()) };
+        let has_lost_start = incomplete_log.is_some();
+        let Some(log) = incomplete_log.or(disks.log(node, tp)) else { return Ok(()) };
         self.note_minimums(&self.image.clone());
         let history = self.partitions.entry(tp).or_default();
         // A leader may learn of its election after the controller has replaced it.
