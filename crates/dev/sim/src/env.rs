@@ -37,8 +37,8 @@ pub(crate) enum Observation {
     Reports(Vec<(TopicPartitionId, LeaderEpoch)>),
     /// A controller has received a broker's report on its log of a partition that is leaderless in `epoch`.
     Reported { broker_epoch: i64, tp: TopicPartitionId, epoch: LeaderEpoch },
-    /// This broker starts to lead in this epoch. If its log has lost its oldest segments, `incomplete_log` is
-    /// that log as it was elected, because retention may move its start again before the oracle sees the disk.
+    /// This broker starts to lead in this epoch. If its log has lost its oldest segments, `incomplete_log`
+    /// is that log as it was elected, because retention may move its start before the oracle sees the disk.
     BecameLeader {
         tp: TopicPartitionId,
         epoch: LeaderEpoch,

@@ -151,8 +151,8 @@ impl Replay<'_> {
             match restored {
                 Ok(Some(written)) => bytes += written,
                 Err(error) if !error.is_not_found() => return Err(error),
-                // Usually the log or the segment was deleted. If it comes back instead, or was only shortened,
-                // it must not pass for complete.
+                // Usually the log or the segment was deleted. If it comes back instead, or was only
+                // shortened, it must not pass for complete.
                 Ok(None) | Err(_) => {
                     unreplayed.put(Family::Index, &names::unreplayed_key(key.nonce), &[]);
                 }
