@@ -347,6 +347,15 @@ async fn translates_the_error_when_the_log_refuses_records() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lets_a_producer_retry_when_its_offsets_were_not_verified() {
+    let log = MemoryLog::new();
+    let shard = open(&log);
+    *log.refuse.lock() = Some((0, ErrorCode::INVALID_TXN_STATE));
+    let refused = now(shard.submit(TxnOffsetCommit { producer: (7, 3), commit: commit(5) }));
+    assert_eq!(commit_error(refused), ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+}
+
+#[tokio::test(start_paused = true)]
 async fn fails_waiting_requests_when_leadership_is_lost() {
     let log = MemoryLog::new();
     let shard = open(&log);

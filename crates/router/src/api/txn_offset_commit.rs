@@ -46,7 +46,7 @@ pub(crate) struct TxnOffsetCommit {
 
 impl TxnOffsetCommit {
     /// Starts the verification of the group's partition. Returns `None` if the transaction already has
-    /// offsets in that partition, or if another broker leads it.
+    /// offsets in that partition, if another broker leads it, or if its disk hangs.
     fn verify(&self, group: &str, producer: &Producer) -> Option<Verification> {
         let topic = self.replicas.topic(OFFSETS_TOPIC)?;
         topic

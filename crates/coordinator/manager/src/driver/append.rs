@@ -49,12 +49,22 @@ impl<C: HostedCoordinator> Driver<C> {
                             C::NAME
                         );
                     }
-                    return (Err(AppendFailure { accepted, error }), last_durable);
+                    return (
+                        Err(AppendFailure { accepted, error: retry_if_unverified(error) }),
+                        last_durable,
+                    );
                 }
             }
         }
         (Ok(()), last_durable)
     }
+}
+
+/// The log refuses the first offsets of a transaction without a verification (KIP-890), and it can come to
+/// need one while the request waits, for example when its disk recovers from a hang. INVALID_TXN_STATE would
+/// be fatal for a producer that has done nothing wrong, so it retries instead, and the retry is verified.
+fn retry_if_unverified(error: ErrorCode) -> ErrorCode {
+    if error == ErrorCode::INVALID_TXN_STATE { ErrorCode::COORDINATOR_LOAD_IN_PROGRESS } else { error }
 }
 
 /// Encodes one batch from the start of `records`, and returns it with its number of records, which is at
