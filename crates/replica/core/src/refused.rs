@@ -80,7 +80,8 @@ impl RecentRefusals {
         epoch_if_no_appends: Option<LeaderEpoch>,
     ) -> ErrorCode {
         let is_gap = matches!(code, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID);
-        if !is_gap && !is_retried(code) {
+        let is_read_only = code == ErrorCode::POLICY_VIOLATION;
+        if !is_gap && !is_retried(code) && !is_read_only {
             return code;
         }
         let BatchInfo { producer_id, epoch, first_sequence, last_sequence, .. } = *batch;
@@ -119,7 +120,10 @@ impl RecentRefusals {
                 return code;
             }
         }
-        self.last.insert(key, LastRefusal { epoch, next, code: client_error, excused, at: now });
+        // A client that misses the error of a mirror topic sends the batch again, so a later one must not
+        // overtake it after the cutover. That one gets a retriable error, because the topic is writable now.
+        let code = if is_read_only { ErrorCode::NOT_ENOUGH_REPLICAS } else { client_error };
+        self.last.insert(key, LastRefusal { epoch, next, code, excused, at: now });
         client_error
     }
 
@@ -210,6 +214,15 @@ mod tests {
             assert_eq!(error(&mut refused, (0, 10), 1, GAP), code, "also the next one");
             assert_eq!(error(&mut refused, (0, 10), 1, GAP), GAP, "but only once");
         }
+    }
+
+    #[test]
+    fn lets_no_batch_overtake_one_that_a_mirror_topic_has_refused() {
+        let [read_only, unknown] = [ErrorCode::POLICY_VIOLATION, ErrorCode::UNKNOWN_PRODUCER_ID];
+        let mut refused = RecentRefusals::default();
+        assert_eq!(error(&mut refused, (0, 0), 6, read_only), read_only);
+        assert_eq!(error(&mut refused, (0, 6), 3, unknown), ErrorCode::NOT_ENOUGH_REPLICAS);
+        assert_eq!(error(&mut refused, (0, 6), 3, unknown), unknown, "the producer has dropped the first");
     }
 
     #[test]

@@ -38,9 +38,8 @@ struct Queue {
     /// The position of the next batch on each open connection.
     connections: BTreeMap<Addr, BatchPosition>,
     retry: Millis,
-    /// True after a read-only topic has rejected a batch. Real clients drop such a batch, so brokers do not
-    /// preserve ordering after it. This client retries it, and therefore sends one batch at a time until it
-    /// gets a different response.
+    /// True after a read-only topic has rejected a batch. Real clients drop such a batch. This client
+    /// retries it instead, and sends one batch at a time until it gets a different response.
     is_read_only: bool,
     /// The highest leader epoch that the client has seen.
     leader_epoch: LeaderEpoch,
