@@ -178,9 +178,8 @@ impl Appending<'_> {
         if begins_transaction && adds_partitions(self.ctx.api_version) {
             return Err(ProduceRefusal { code: ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ..refusal });
         }
-        // An earlier batch on this connection was refused for lack of memory, but not remembered (see
-        // `resolve_refusal`). If this batch followed it and were appended, the client would consider the
-        // earlier one written too.
+        // An earlier batch on this connection was refused, but not remembered (see `resolve_refusal`). If
+        // this batch followed it and were appended, the client would consider the earlier one written too.
         if self.ctx.now.0 < self.ctx.client.unknown_refusals_until.load(Ordering::Relaxed) {
             return Err(ProduceRefusal::no_memory());
         }
@@ -198,10 +197,11 @@ impl Appending<'_> {
         partition: &PartitionProduceData,
     ) -> ProduceRefusal {
         let mut recent_refusals = self.appender.recent_refusals.lock();
-        if refusal.lacks_memory && recent_refusals.is_half_full(self.ctx.now) {
-            // A flood of new producers, which are refused for lack of memory, must not fill the table that
-            // the refusals of other producers need. Record only that this connection has had such a refusal,
-            // so that `append_partition` does not accept a gap from it for a while.
+        let can_flood = refusal.lacks_memory || refusal.code == ErrorCode::POLICY_VIOLATION;
+        if can_flood && recent_refusals.is_half_full(self.ctx.now) {
+            // Producers that are refused for lack of memory, or that keep writing to mirror topics, must not
+            // fill the table that the refusals of other producers need. Record only that this connection has
+            // had such a refusal, so that `append_partition` does not accept a gap from it for a while.
             let until = self.ctx.now.plus(RecentRefusals::REMEMBERED_MS);
             self.ctx.client.unknown_refusals_until.store(until.0, Ordering::Relaxed);
             return refusal;
