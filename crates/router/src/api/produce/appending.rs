@@ -276,13 +276,11 @@ impl Appending<'_> {
             {
                 return ProduceRefusal::code(ErrorCode::OPERATION_NOT_ATTEMPTED);
             }
-            // A partition can come to need transaction verification after the request has arrived, for
+            // A partition can come to need a new transaction verification while the request waits, for
             // example after a leader election. That is not the producer's mistake, so return a retriable
             // error, and the retry will be verified.
-            let was_skipped = refusal.code == ErrorCode::INVALID_TXN_STATE
-                && is_transactional(records)
-                && !self.progress.verified.contains_key(replica.name());
-            if was_skipped { ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER) } else { refusal }
+            let is_unverified = refusal.code == ErrorCode::INVALID_TXN_STATE && is_transactional(records);
+            if is_unverified { ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER) } else { refusal }
         })
     }
 }
