@@ -272,6 +272,9 @@ def test_check_warns_about_the_journal_only_after_a_crash(new_cluster):
     journal.CORRUPTIONS["corrupt frame"](node.data)
     errors, [warning] = check_data(node)
     assert not errors and f"The journal of {node.data} is corrupt" in warning
+    (node.data / journal.FILE).unlink()
+    [error], warnings = check_data(node)
+    assert not warnings and f"{TOPIC}-0 needs a journal that its log directory does not have" in error
     (node.data / journal.FILE).write_bytes(intact)
     assert node.start().terminate() == 0
     assert check_data(node) == ([], [])

@@ -10,7 +10,7 @@ use ottla_config::{BrokerConfig, ConfigError, LoadedConfig};
 use ottla_storage::{
     JournalContent, StorageError,
     inspect::{self, SegmentFile},
-    inspect_journal,
+    inspect_journal, lacks_journal,
 };
 use ottla_types::{Clock, METADATA_TOPIC};
 
@@ -141,6 +141,9 @@ fn check_segments(config: &BrokerConfig, findings: &mut Findings) -> usize {
     let total = logs.iter().flat_map(|(_, segments)| segments).map(|segment| segment.size).sum();
     let bar = ProgressBar::new(total).with_style(style.expect("the template is valid"));
     for (path, segments) in &logs {
+        if let Some(active) = segments.last() {
+            check_journal_key(path, active, findings);
+        }
         let read = read_log(segments, &bar, &mut findings.errors);
         let Some(last_old_format) = findings.ok_or_record(read).flatten() else { continue };
         let records = match segments.get(last_old_format + 1) {
@@ -171,6 +174,17 @@ fn check_journal(dir: &Path, findings: &mut Findings) {
              start, its partitions are resynced or wait for you. See \"A lost journal\" in docs/recovery.md"
         )),
         Some(JournalContent::Empty) | None => {}
+    }
+}
+
+/// Reports a log whose newest records may have been in a journal that is gone.
+fn check_journal_key(log: &Path, active: &SegmentFile, findings: &mut Findings) {
+    if findings.ok_or_record(lacks_journal(&active.path)) == Some(true) {
+        findings.errors.push(format!(
+            "{} needs a journal that its log directory does not have, so its newest records may be missing, and \
+             Ottla would close it. Put the file ottla-journal back, or see \"A lost journal\" in docs/recovery.md",
+            log.display()
+        ));
     }
 }
 

@@ -53,7 +53,7 @@ pub use error::{Operation, ReadError, StorageError};
 pub use integrity::repair::RepairSource;
 pub use integrity::salvage::{ConfirmSalvage, SalvagePlan};
 pub use integrity::scrub::{ScrubPosition, ScrubStep};
-pub use journal::replay::{JournalContent, inspect_journal};
+pub use journal::replay::{JournalContent, inspect_journal, lacks_journal};
 pub use log::Log;
 pub use log::append::AppendInfo;
 pub use log::delete_segments::{DeletionStats, DetachedSegments};

@@ -41,6 +41,20 @@ pub fn inspect_journal(dir: &Path) -> Result<JournalContent, StorageError> {
     StoredJournal::read(dir).map(|journal| journal.content())
 }
 
+/// True if a log needs a journal that its log directory does not have, so that startup would close it.
+/// `active_segment` is the path of its newest segment. Nothing is locked or changed.
+///
+/// # Errors
+/// [`StorageError`] if the log's key file cannot be read.
+pub fn lacks_journal(active_segment: &Path) -> Result<bool, StorageError> {
+    let log = active_segment.parent().expect("a segment is in a directory");
+    let Some(key) = read_key(log)? else { return Ok(false) };
+    let mut block = [0; BLOCK];
+    let read = File::open(log.with_file_name(names::JOURNAL)).and_then(|it| it.read_exact_at(&mut block, 0));
+    let has_journal = read.is_ok() && Header::decode(&block).is_ok_and(|header| header.id == key.journal);
+    Ok(!has_journal && !has_kafka_index(active_segment))
+}
+
 /// A journal as startup finds it.
 pub(crate) enum StoredJournal {
     Missing,
