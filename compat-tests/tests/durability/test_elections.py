@@ -112,7 +112,7 @@ def test_stores_end_of_loss_when_the_disk_has_room_again(new_machines):
     store = corrupted.data / STORE
     with failing_calls(corrupted, [*store.glob("*.log"), store / "LOCK"], "write,openat", "ENOSPC"):
         numbers.elect_uncleanly()
-        machines.until("the election", lambda: "leads without its lost records" in corrupted.log)
+        machines.until("the election", lambda: "leads without any records that it" in corrupted.log)
         machines.until("the warning", lambda: "whose election this broker cannot store" in corrupted.log)
     numbers.write(1)
     machines.kill(corrupted)

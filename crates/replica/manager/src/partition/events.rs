@@ -274,7 +274,7 @@ impl ReplicaLog for DiskLog<'_> {
     }
 
     fn reset_to(&mut self, partition: &Partition, at: Offset) -> Option<()> {
-        tracing::info!("{}: deletes all records and continues at offset {at}", self.replica.name);
+        tracing::info!("{}: continues with an empty log at offset {at}", self.replica.name);
         self.future.iter().for_each(|future| future.truncate_to(0));
         // Store the data loss flag first, so that a crash cannot leave an empty log that looks complete.
         self.replica.on_disk(|| self.log.set_loss(self.log.loss().or(partition.loss())))?;
@@ -312,7 +312,8 @@ impl ReplicaLog for DiskLog<'_> {
         match (partition.loss(), partition.role()) {
             (Some(_), _) => {}
             (None, Role::Leader(_)) => tracing::warn!(
-                "{name} leads without its lost records. Its log starts at offset {}, and ends at offset {}",
+                "{name} leads without any records that it has lost. Its log start offset is {}, and its log end \
+                 offset is {}",
                 partition.log_start(),
                 partition.log_end()
             ),

@@ -55,7 +55,7 @@ pub type ConfirmSalvage<'a> = dyn FnMut(&SalvagePlan) -> bool + 'a;
 impl fmt::Display for SalvagePlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.lost.is_empty() {
-            true => write!(f, "accepts the log as it is and discards all other records")?,
+            true => write!(f, "keeps all records that the log has, and gives up any that it has lost")?,
             false => write!(f, "discards the offsets {}", format_ranges(&self.lost))?,
         }
         self.aborted.iter().try_for_each(|(producer, offset)| {

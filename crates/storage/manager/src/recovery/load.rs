@@ -227,7 +227,7 @@ fn report_loss(shared: &SharedDir, location: &LogLocation, loss: LogLoss, proble
     let consequence = match loss {
         LogLoss::Start { .. } => {
             "The log now starts at a later offset. If the leader has the missing records, this replica \
-             replicates the whole log again"
+             replicates the whole log again. Otherwise, to keep them, stop the broker and put the files back"
         }
         LogLoss::End | LogLoss::Salvaged { .. } => "They are fetched from another replica if possible",
         LogLoss::Closed { .. } => {
