@@ -81,12 +81,10 @@ impl Log {
             _ => {
                 self.forget(self.start..Offset::MAX);
                 self.files.clear();
+                self.journal = Journal::default();
             }
         }
-        if self.files.is_empty() {
-            // Startup ignores the key of a log without segments.
-            self.journal = Journal::default();
-        }
+        self.check_journaled_segment();
         // Recovery may also truncate the log at a torn file or at a new gap, even if no batch is missing
         // there.
         let mut pairs = self.files.windows(2);

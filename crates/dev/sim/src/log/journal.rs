@@ -123,6 +123,18 @@ impl Log {
         self.journal.destroyed.or(Some(self.end))
     }
 
+    /// Discards the live entries if their segment is gone or ends before them. Startup then treats the log
+    /// like one whose journal is lost, unless it begins after that segment.
+    pub(super) fn check_journaled_segment(&mut self) {
+        let Some(key) = self.journal.key.filter(|_| !self.journal.live.is_empty()) else { return };
+        let segment = self.files.iter().find(|file| file.base == key);
+        if segment.is_none_or(|segment| segment.end < self.journal.live.start) {
+            self.journal.live = 0..0;
+            self.journal.missing = None;
+            self.journal.is_lost |= self.files.first().map_or(self.start, |first| first.base) <= key;
+        }
+    }
+
     /// Returns the first record that was destroyed with the journal since the last call.
     pub(crate) fn take_journal_loss(&mut self) -> Option<Offset> {
         self.journal.destroyed.take()

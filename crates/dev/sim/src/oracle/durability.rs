@@ -267,7 +267,7 @@ impl Oracle {
         }
     }
 
-    /// Records which replicas a batch of metadata has removed.
+    /// Records which replicas a batch of metadata has removed, and which have joined the ISR.
     pub(super) fn note_removed(&mut self, before: &Image, tps: &[TopicPartitionId]) {
         for tp in tps {
             let [old, after] = [before, &self.image].map(|it| it.partition_by_id(tp.topic, tp.partition));
@@ -277,6 +277,7 @@ impl Oracle {
             for node in old.replicas.iter().filter(|node| !after.is_replica(**node)) {
                 history.durability.gives_up(*node, 0);
             }
+            history.durability.replicated(history.end(), after.isr.len());
             // As in Kafka, a cancellation removes the added replicas even if the original ones lag.
             let is_lost_copy = |node: &NodeId| old.is_eligible(*node) && !after.is_replica(*node);
             if old.is_reassignment_canceled() && old.adding_replicas.iter().any(is_lost_copy) {
