@@ -9,8 +9,7 @@
 use std::any::Any;
 
 use ottla_codec::messages::{
-    DeleteRecordsResponse, DescribeProducersResponse, ListOffsetsResponse, OffsetForLeaderEpochResponse,
-    ProduceResponse,
+    DescribeProducersResponse, ListOffsetsResponse, OffsetForLeaderEpochResponse, ProduceResponse,
 };
 use ottla_metadata::Image;
 use ottla_types::{
@@ -47,6 +46,9 @@ pub(super) fn other_leaders(response: &dyn Any, image: &Image, own: NodeId) -> V
 }
 
 /// Calls `visit` with the topic, index and error code of each partition in a leader's response to a client.
+///
+/// DeleteRecords does not count, because librdkafka does not look for the new leader after its errors, so
+/// they persist even if all addresses are right.
 fn visit_partitions(response: &dyn Any, visit: &mut dyn FnMut(TopicRef<'_>, i32, i16)) {
     if let Some(response) = response.downcast_ref::<ProduceResponse>() {
         for topic in &response.responses {
@@ -72,15 +74,29 @@ fn visit_partitions(response: &dyn Any, visit: &mut dyn FnMut(TopicRef<'_>, i32,
             let named = TopicRef::Name(&topic.topic);
             topic.partitions.iter().for_each(|one| visit(named, one.partition, one.error_code));
         }
-    } else if let Some(response) = response.downcast_ref::<DeleteRecordsResponse>() {
-        for topic in &response.topics {
-            let named = TopicRef::Name(&topic.name);
-            topic.partitions.iter().for_each(|one| visit(named, one.partition_index, one.error_code));
-        }
     } else if let Some(response) = response.downcast_ref::<DescribeProducersResponse>() {
         for topic in &response.topics {
             let named = TopicRef::Name(&topic.name);
             topic.partitions.iter().for_each(|one| visit(named, one.partition_index, one.error_code));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_codec::messages::{
+        DeleteRecordsResponse,
+        delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult},
+    };
+
+    use super::*;
+
+    #[test]
+    fn ignores_the_errors_of_delete_records() {
+        let refused =
+            DeleteRecordsPartitionResult::default().with_error_code(ErrorCode::NOT_LEADER_OR_FOLLOWER.0);
+        let topic = DeleteRecordsTopicResult::default().with_partitions(vec![refused]);
+        let response = DeleteRecordsResponse::default().with_topics(vec![topic]);
+        visit_partitions(&response, &mut |_, _, _| panic!("the error counts"));
     }
 }
