@@ -4,6 +4,7 @@
   scripts/bench cluster --publish            three nodes; writes the table into docs/benchmarks.md
   scripts/bench --against OLD --scale 0.2    this checkout against another binary, with a fifth of the load
   scripts/bench --rows latency --rounds 1    one group of rows, once
+  scripts/bench cloud-node                   one node with a network disk; needs root
   scripts/bench cloud                        network disks, and a delay between nodes; needs root
   scripts/bench cloud --variant KEY=VALUE    adds a column for Ottla with this setting
   scripts/bench network --faults pause,kill  write downtime during these failures; needs root

@@ -71,16 +71,8 @@ GROUPS = {
 SUITES = {
     "node": ["start", "idle", "throughput", "first-read", "latency", "perf-tools", "many-groups", "partitions"],
     "cluster": ["cluster", "cluster-partitions"],
-    "cloud": [
-        "cloud-mix",
-        "cloud-failover",
-        "cloud-first-read",
-        "cloud-syncs",
-        "cloud-perf-tools",
-        "cloud-small-producers",
-        "cloud-always",
-        "idle-partitions",
-    ],
+    "cloud-node": ["cloud-perf-tools", "cloud-small-producers", "cloud-syncs", "cloud-first-read"],
+    "cloud": ["cloud-mix", "cloud-failover", "cloud-always", "idle-partitions"],
     "network": ["network"],
     "transactions": ["transactions", "transactional-ids"],
     "groups": ["rebalances", "large-group"],
