@@ -47,9 +47,9 @@ pub(super) struct Durability {
     /// Each value that `min.insync.replicas` has had, with the end offset of the committed records when it
     /// last applied.
     minimums: BTreeMap<usize, Offset>,
-    /// The end offset of the records whose copies the last unclean election or canceled reassignment has
-    /// reduced, and the size of the largest ISR that has had them since.
-    under_replicated_prefix: (Offset, usize),
+    /// The records that an election or a canceled reassignment has left with fewer copies, each range with
+    /// the size of the largest ISR that has had it since.
+    under_replicated: Vec<(Range<Offset>, usize)>,
     /// The offset range of each legitimate removal of records from replicas, either by an election that lost
     /// them or by the cancellation of an unfinished reassignment.
     pub(super) removals: Vec<Range<Offset>>,
@@ -85,13 +85,18 @@ impl Durability {
 
     /// Records that an unclean election has left only one copy of the records before `end`.
     pub(super) fn elected_uncleanly(&mut self, end: Offset) {
-        self.under_replicated_prefix = (end, 1);
+        self.under_replicated = vec![(0..end, 1)];
+    }
+
+    /// Records that a recovery has brought back records that were lost before, and that only its winner has.
+    pub(super) fn revived(&mut self, offsets: Range<Offset>) {
+        self.under_replicated.push((offsets, 1));
     }
 
     /// Records that `copies` replicas are in sync and have the records before `end`.
     pub(super) fn replicated(&mut self, end: Offset, copies: usize) {
-        if end >= self.under_replicated_prefix.0 {
-            self.under_replicated_prefix.1 = copies.max(self.under_replicated_prefix.1);
+        for (_, most) in self.under_replicated.iter_mut().filter(|(offsets, _)| offsets.end <= end) {
+            *most = copies.max(*most);
         }
     }
 
@@ -101,10 +106,8 @@ impl Durability {
     pub(super) fn check_excuse(&self, tp: TopicPartitionId, offset: Offset) -> Result<(), Violation> {
         let nodes: BTreeSet<NodeId> = self.hits_at(offset).map(|hit| hit.node).collect();
         let minimum = self.minimums.iter().find(|(_, end)| offset < **end).map(|(copies, _)| *copies);
-        let minimum = minimum
-            .into_iter()
-            .chain((offset < self.under_replicated_prefix.0).then_some(self.under_replicated_prefix.1))
-            .min();
+        let reduced = self.under_replicated.iter().filter(|(offsets, _)| offsets.contains(&offset));
+        let minimum = reduced.map(|(_, copies)| *copies).chain(minimum).min();
         if minimum.is_some_and(|minimum| nodes.len() >= minimum) {
             return Ok(());
         }
@@ -282,7 +285,7 @@ impl Oracle {
             let is_lost_copy = |node: &NodeId| old.is_eligible(*node) && !after.is_replica(*node);
             if old.is_reassignment_canceled() && old.adding_replicas.iter().any(is_lost_copy) {
                 let copies = after.replicas.iter().filter(|node| after.is_eligible(**node)).count();
-                history.durability.under_replicated_prefix = (history.end(), copies.max(1));
+                history.durability.under_replicated = vec![(0..history.end(), copies.max(1))];
             }
         }
     }

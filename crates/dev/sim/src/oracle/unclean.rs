@@ -397,6 +397,8 @@ impl Oracle {
                 history.durability.lost_from(history.end(), log.end());
                 if election.allowed {
                     history.durability.elected_uncleanly(history.end());
+                } else if revives {
+                    history.durability.revived(fork..history.end());
                 }
             }
             if let Some(lost) = lost {
