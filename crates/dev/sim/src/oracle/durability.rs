@@ -164,6 +164,7 @@ impl Durability {
     /// Records an allowed loss of the records from `offset` on. New records get the offsets from `log_end`
     /// on.
     pub(super) fn lost_from(&mut self, offset: Offset, log_end: Offset) {
+        self.under_replicated.iter_mut().for_each(|(offsets, _)| offsets.end = offsets.end.min(log_end));
         self.acknowledged = self.acknowledged.min(offset);
         self.held.values_mut().for_each(|held| *held = offset.min(*held));
         self.hits.iter_mut().for_each(|hit| hit.offsets.end = hit.offsets.end.min(log_end));
