@@ -45,14 +45,21 @@ pub fn inspect_journal(dir: &Path) -> Result<JournalContent, StorageError> {
 /// `active_segment` is the path of its newest segment. Nothing is locked or changed.
 ///
 /// # Errors
-/// [`StorageError`] if the log's key file cannot be read.
+/// [`StorageError`] if the log's key file or the journal cannot be read.
 pub fn lacks_journal(active_segment: &Path) -> Result<bool, StorageError> {
     let log = active_segment.parent().expect("a segment is in a directory");
-    let Some(key) = read_key(log)? else { return Ok(false) };
+    if !log.join(names::JOURNAL_KEY).exists() || has_kafka_index(active_segment) {
+        return Ok(false);
+    }
+    let path = log.with_file_name(names::JOURNAL);
     let mut block = [0; BLOCK];
-    let read = File::open(log.with_file_name(names::JOURNAL)).and_then(|it| it.read_exact_at(&mut block, 0));
-    let has_journal = read.is_ok() && Header::decode(&block).is_ok_and(|header| header.id == key.journal);
-    Ok(!has_journal && !has_kafka_index(active_segment))
+    let header = match File::open(&path).and_then(|file| file.read_exact_at(&mut block, 0)) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => None,
+        read => {
+            read.map(|()| Header::decode(&block).ok()).map_err(StorageError::io(Operation::Read, &path))?
+        }
+    };
+    Ok(read_key(log)?.zip(header).is_none_or(|(key, header)| key.journal != header.id))
 }
 
 /// A journal as startup finds it.

@@ -12,7 +12,7 @@ use std::{
 
 use ottla_storage::{
     CollectingLoader, DirOptions, JournalContent, Log, LogConfig, LogDir, LogReader, StorageError,
-    inspect_journal,
+    inspect_journal, lacks_journal,
 };
 use ottla_types::TopicPartition;
 use proptest::prelude::*;
@@ -396,6 +396,19 @@ fn closes_a_log_whose_newest_segment_is_lost_before_a_checkpoint_knows_it() {
     fs::remove_file(newest).expect("removes");
     broker.start();
     assert!(broker.logs[0].is_closed());
+}
+
+#[test]
+fn tells_without_a_startup_whether_a_log_lacks_its_journal() {
+    let mut broker = Broker::new(1);
+    let segment = broker.logs[0].reader().segment_path(0);
+    let lacks = || lacks_journal(&segment).expect("reads");
+    broker.kill();
+    assert!(!lacks());
+    fs::write(segment.with_file_name("ottla-journal.key"), b"corrupt").expect("writes");
+    assert!(lacks());
+    fs::write(segment.with_extension("index"), b"").expect("writes");
+    assert!(!lacks(), "Kafka has used the log");
 }
 
 #[test]
