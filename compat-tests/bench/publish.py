@@ -14,15 +14,17 @@ from harness import settings
 
 PAGE = settings.CHECKOUT / "docs/benchmarks.md"
 RESULTS = settings.CHECKOUT / "compat-tests/bench/results.md"
+_CODE = ("crates", "Cargo.toml", "Cargo.lock")
 
 
 def commit() -> str | None:
-    """Returns the commit of the measured binary, or None if the binary may have been built from other code."""
+    """Returns the last commit that changed the code of the measured binary, so that suites which are published one
+    after the other name the same commit. Returns None if the binary may have been built from other code."""
     if os.environ.get("OTTLA_BIN") or os.environ.get("BENCH_SKIP_BUILD"):
         return None
     git = lambda *words: subprocess.run(["git", *words], cwd=settings.CHECKOUT, capture_output=True, text=True).stdout
-    changed = git("status", "--porcelain", "crates", "Cargo.toml", "Cargo.lock")
-    return None if changed else git("rev-parse", "--short=8", "HEAD").strip() or None
+    changed = git("status", "--porcelain", *_CODE)
+    return None if changed else git("log", "-1", "--format=%h", "--abbrev=8", *_CODE).strip() or None
 
 
 def origin() -> str:
