@@ -131,7 +131,9 @@ impl Log {
         if segment.is_none_or(|segment| segment.end < self.journal.live.start) {
             self.journal.live = 0..0;
             self.journal.missing = None;
-            self.journal.is_lost |= self.files.first().map_or(self.start, |first| first.base) <= key;
+            if self.files.first().map_or(self.start, |first| first.base) <= key {
+                self.journal.is_lost = true;
+            }
         }
     }
 
