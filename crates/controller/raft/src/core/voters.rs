@@ -8,7 +8,8 @@
 //!
 //! A requested change has up to two stages ([`Stage`]):
 //!
-//! 1. `Learning`, only when a voter is added: the node follows as a learner until it has caught up.
+//! 1. `Learning`, only when a voter is added: the node follows as a learner until it has caught up, and
+//!    has shown since the request that it still runs.
 //! 2. `Proposed`: the entry with the new voters record is in raft's log, and the request completes when that
 //!    entry is applied. A removed voter continues as a learner.
 //!
@@ -84,8 +85,9 @@ pub struct PeerInfo {
 
 /// Progress of a change of the voters.
 pub(super) enum Stage {
-    /// The new voter follows as a learner, or is about to.
-    Learning,
+    /// The new voter follows as a learner, or is about to. `since` is the time of the request, on the clock
+    /// of [`view::Contact::at`].
+    Learning { since: Millis },
     /// The change is proposed. It takes effect when the entry with this index is committed.
     Proposed(u64),
 }
@@ -219,7 +221,7 @@ impl<M: StateMachine> Core<M> {
         if voter.endpoints.is_empty() || voter.id < 0 {
             return refused(ErrorCode::INVALID_REQUEST, "Add voter request didn't include a valid voter");
         }
-        Ok(Stage::Learning)
+        Ok(Stage::Learning { since: self.timers.awake })
     }
 
     /// Starts removing a voter, which becomes a learner. The last voter cannot be removed.
@@ -342,11 +344,11 @@ impl<M: StateMachine> Core<M> {
             Some(PendingVoterChange { stage: Stage::Proposed(index), .. }) if self.applied.0 >= *index => {
                 self.voter_changes.finish(Ok(()));
             }
-            Some(PendingVoterChange { stage: Stage::Learning, deadline, .. }) => {
+            Some(PendingVoterChange { stage: Stage::Learning { since }, deadline, .. }) => {
                 if deadline.is_some_and(|at| at <= ctx.now) {
                     self.abort_adding();
                 } else {
-                    self.advance_adding(ctx);
+                    self.advance_adding(*since, ctx);
                 }
             }
             Some(_) => {}
@@ -382,15 +384,17 @@ impl<M: StateMachine> Core<M> {
         let raft_id = self.raft_id_to_add(&voter);
         let matched = self.raw_node.raft.prs().get(raft_id).map_or(0, |progress| progress.matched);
         let message = format!(
-            "Aborted add voter operation for {} since it is lagging behind: it has {matched} of {} entries",
+            "Aborted add voter operation for {} since it is lagging behind or unreachable: it has \
+             {matched} of {} entries",
             replica_key(voter.id, voter.directory_id),
             self.raw_node.raft.raft_log.last_index()
         );
         self.voter_changes.finish(refused(ErrorCode::REQUEST_TIMED_OUT, message));
     }
 
-    /// Adds a new voter as a learner, and promotes it once it has caught up.
-    fn advance_adding(&mut self, ctx: &Ctx<'_>) {
+    /// Adds a new voter as a learner, and promotes it once it has caught up and has sent a message after
+    /// the time `since`.
+    fn advance_adding(&mut self, since: Millis, ctx: &Ctx<'_>) {
         let Some((voter, wait)) = self.voter_being_added() else { return };
         let raft_id = self.raft_id_to_add(&voter);
         if self.raw_node.raft.has_pending_conf() {
@@ -401,7 +405,10 @@ impl<M: StateMachine> Core<M> {
             let _ = self.propose_member(ConfChangeType::AddLearnerNode, raft_id, None);
             return;
         }
-        if !self.has_caught_up(raft_id) {
+        // A learner that has just stopped still looks up to date. If it became the second voter, the quorum
+        // would have no majority, not even to remove it again.
+        let has_answered = self.contacts.get(&raft_id).is_some_and(|contact| contact.at > since);
+        if !has_answered || !self.has_caught_up(raft_id) {
             return;
         }
         let mut voters = self.membership.voters.clone();

@@ -2,7 +2,7 @@
 //! without their unsynced data. Members install snapshots, join, leave, and receive invalid messages.
 
 use ottla_raft::{InitialVoters, Membership, MetadataLog, PeerInfo, Voter, VoterChange};
-use ottla_types::NodeId;
+use ottla_types::{ErrorCode, NodeId};
 use uuid::Uuid;
 
 use crate::support;
@@ -370,6 +370,24 @@ fn adds_and_removes_voters() {
     world.create("again");
     world.wait_for_convergence();
     assert!((1..=4).all(|id| members(&world, id).len() == 3 && world.topics(id) == 3));
+}
+
+#[test]
+fn refuses_to_add_a_voter_that_has_just_stopped() {
+    let mut world = World::new(9, 1);
+    world.broker();
+    world.add(2, InitialVoters::Join);
+    world.introduce(2);
+    world.introduce(1);
+    world.create("before");
+    world.until(3000, |world| world.topics(2) == 1);
+    world.run(300);
+    world.kill(2, false);
+    world.run(20);
+    let token = world.change(1, VoterChange::Add { voter: voter(2), wait: true, timeout_ms: 1000 });
+    world.until(5000, |world| world.changed.contains_key(&token));
+    assert_eq!(world.refused(token), ErrorCode::REQUEST_TIMED_OUT.0);
+    world.create("after");
 }
 
 #[test]
