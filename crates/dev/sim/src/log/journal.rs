@@ -126,7 +126,10 @@ impl Log {
     /// Discards the live entries if their segment is gone or ends before them. Startup then treats the log
     /// like one whose journal is lost, unless it begins after that segment.
     pub(super) fn check_journaled_segment(&mut self) {
-        let Some(key) = self.journal.key.filter(|_| !self.journal.live.is_empty()) else { return };
+        let Some(key) = self.journal.key else { return };
+        if self.journal.live.is_empty() {
+            return;
+        }
         let segment = self.files.iter().find(|file| file.base == key);
         if segment.is_none_or(|segment| segment.end < self.journal.live.start) {
             self.journal.live = 0..0;
