@@ -14,6 +14,7 @@ EXCEPTIONS = {
     ("start.md", "kafka-server-start"): "the table of Kafka's commands, beside their replacements",
     ("README.md", "kafka-python"): "a client library that the tests use",
     ("quickstart.md", "kafka-clients"): "the Java client's artifact",
+    ("benchmarks.md", "kafka-producer-perf-test"): "the name of a measured load",
     ("containers.md", "kafka-server-start"): "a script of the image",
     ("containers.md", "kafka-ready"): "a command of the image's cub",
     ("containers.md", "kafka-0"): "a host name",
