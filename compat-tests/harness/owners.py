@@ -1,6 +1,5 @@
 """Helpers for tests of bucket ownership, which a cluster establishes with claims and heartbeats."""
 
-import json
 import shutil
 import subprocess
 from pathlib import Path
@@ -15,6 +14,12 @@ def claim(broker) -> subprocess.CompletedProcess:
     return subprocess.run(command, capture_output=True, text=True, timeout=settings.PATIENCE)
 
 
+def configs_version(store: Path) -> int:
+    """Returns the version of the configs that the first owner has stored, or 0."""
+    names = tiering.matching(store, "ottla-owner/configs-1-*")
+    return max((int(path.name.rpartition("-")[2]) for path in names), default=0)
+
+
 def raise_retention(broker, store: Path, topic: str) -> None:
     """Offloads the offsets 0 to 29 of a topic without retention, on a broker that was never started. Keeps a copy
     of older metadata, in which the topic retains only one segment."""
@@ -26,12 +31,11 @@ def raise_retention(broker, store: Path, topic: str) -> None:
     broker.terminate()
     shutil.copytree(metadata, copy)
 
+    before = configs_version(store)
     tiering.configure(broker.start(), topic, {"retention.bytes": "-1"})
     tiering.fill(broker, topic, 35)
     tiering.until_remote(broker, topic, 30)
-    sequence = lambda: json.loads((store / "ottla-owner/heartbeat-1-1").read_text())["sequence"]
-    before = sequence()
-    until("a new heartbeat", lambda: sequence() > before + 1)
+    until("a new version of the configs", lambda: configs_version(store) > before)
 
 
 def start_with_old_metadata(broker) -> None:

@@ -327,7 +327,7 @@ def outage(store: Path) -> Iterator[None]:
     """Lets the root of a directory store be missing until the block ends.
 
     A dangling link takes its place. After a plain rename, a write that has already checked the root would create the
-    directory again and end the outage, which is a known issue."""
+    directory again and end the outage."""
     away = store.with_name("away")
     away.symlink_to("missing")
     exchange(store, away)

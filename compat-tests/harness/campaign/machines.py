@@ -48,12 +48,11 @@ class SiteCluster(Machines):
 
     def __init__(self, directory: Path, plan: Plan, network: Network | None, first_host: int, store: dict[str, str]):
         self.name = directory.name
-        self._first_host = first_host
         self._file_system = plan.fs if plan.needs.disks else None
         timeouts = {} if plan.needs.timed else QUICK
         overrides = timeouts | _BUSY | {"ottla.acks.all.fsync": plan.fsync} | store | plan.needs.properties
         quorum = "dynamic" if plan.is_dynamic else "static"
-        options = {"hosts": network, **_kinds(plan)}
+        options = {"hosts": network, "first_host": first_host, **_kinds(plan)}
         super().__init__(directory, plan.nodes, self._file_system, overrides, quorum, plan.tiered, **options)
         #: The credentials of librdkafka's clients, which has ACLs. The rest of the workload needs all permissions.
         self.application_auth = self.login
@@ -71,11 +70,6 @@ class SiteCluster(Machines):
             node.configure()
             if node.target == "ottla" and not node.is_broker:
                 _keep_controller_keys(node)
-
-    def _give_host(self, node: Node) -> None:
-        node.machine += self._first_host
-        host = self.network.add(node.machine, f"node{self._first_host + node.number}")
-        node.place(host.name, 9092, 9093, host.prefix)
 
     def open(self, parts: ExitStack) -> None:
         """Mounts the disks. They and the nodes end with `parts`."""

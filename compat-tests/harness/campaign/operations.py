@@ -232,8 +232,8 @@ def _joining(protocol: str, topic: str) -> dict:
 
 class Applications:
     """The workload of a mirror's source, which the steps of a cutover drive one call at a time. An idempotent and a
-    transactional producer both commit the end of their last batch, because a mirror lowers offsets beyond the mirrored
-    records."""
+    transactional producer both commit the end of their last batch, so that an offset beyond the mirrored records
+    would be noticed."""
 
     def __init__(self, client: Client, history: History, topics: list[list[Partition]], seed: float):
         self.client = client

@@ -51,9 +51,10 @@ class WordCount:
     #: The words of each line, with their numbers.
     WORDS = Counter("to be or not to be".split())
 
-    def __init__(self, broker, name: str, directory):
+    def __init__(self, broker, name: str, directory, replicas: int = 1):
         self.broker, self.directory, self.lines = broker, directory, 0
-        self.text, self.counts = (create_topic(broker.bootstrap, f"{name}-{kind}", 2) for kind in ("text", "counts"))
+        topics = (create_topic(broker.bootstrap, f"{name}-{kind}", 2, replicas=replicas) for kind in ("text", "counts"))
+        self.text, self.counts = topics
 
     def feed(self, lines: int) -> None:
         line = " ".join(self.WORDS.elements())
@@ -120,7 +121,7 @@ class FileSource:
             "key.converter": text,
             "value.converter": text,
             **{f"{kind}.storage.topic": f"{self.topic}-{kind}" for kind in ("config", "offset", "status")},
-            **{f"{kind}.storage.replication.factor": 1 for kind in ("config", "offset", "status")},
+            **{f"{kind}.storage.replication.factor": -1 for kind in ("config", "offset", "status")},
             # A killed worker must leave the group before the next one can work.
             "session.timeout.ms": 2000,
             "heartbeat.interval.ms": 500,

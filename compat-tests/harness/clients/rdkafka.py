@@ -27,10 +27,12 @@ def with_leaders(client: AdminClient) -> AdminClient:
     return client
 
 
-def create_topic(bootstrap: str, name: str, partitions: int = 1, config: dict[str, str] | None = None) -> str:
+def create_topic(
+    bootstrap: str, name: str, partitions: int = 1, config: dict[str, str] | None = None, replicas: int = 1
+) -> str:
     """Creates a topic and returns its name when every partition has a leader."""
     client = admin(bootstrap)
-    new = NewTopic(name, num_partitions=partitions, replication_factor=1, config=config or {})
+    new = NewTopic(name, num_partitions=partitions, replication_factor=replicas, config=config or {})
     client.create_topics([new], request_timeout=settings.PATIENCE)[name].result(settings.PATIENCE)
     until(f"the partitions of {name}", lambda: serves(client, name, partitions))
     return name

@@ -194,7 +194,7 @@ class Node(Broker):
 class Cluster:
     """The nodes by their number. `quorum` is `static` (controller.quorum.voters) or `dynamic` (initial controllers,
     KIP-853). With `hosts` (`ipv4`, `ipv6` or `dual`), each node has its own host in `network`. `hosts` can also be
-    a network that exists already."""
+    a network that exists already, in which `first_host` is added to the numbers of this cluster's hosts."""
 
     #: librdkafka's settings for TLS and SASL, if the listeners need them.
     login: dict[str, str] | None = None
@@ -212,7 +212,9 @@ class Cluster:
         quorum: str = "static",
         kinds: dict[int, tuple[str, str]] | None = None,
         release: str | None = None,
+        first_host: int = 0,
     ):
+        self._first_host = first_host
         self.directory = Path(directory)
         self.directory.mkdir(parents=True, exist_ok=True)
         self.cluster_id, self.overrides, self.quorum = self._cluster_id(), overrides or {}, quorum
@@ -251,7 +253,8 @@ class Cluster:
         return node
 
     def _give_host(self, node: Node) -> None:
-        host = self.network.add(node.machine, f"node{node.number}")
+        node.machine += self._first_host
+        host = self.network.add(node.machine, f"node{self._first_host + node.number}")
         node.place(host.name, 9092, 9093, host.prefix)
 
     def successor(self, old: Node) -> Node:

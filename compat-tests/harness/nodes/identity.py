@@ -26,6 +26,8 @@ class Provider:
         self.keys: list[dict] = []
         #: While this is true, requests for the keys fail.
         self.is_down = False
+        #: The lifetime in seconds of the tokens that clients request, and the form of each granted request.
+        self.lifetime, self.granted = 3600, []
         self.add_key("one")
         provider = self
 
@@ -37,12 +39,12 @@ class Provider:
                     self.answer(200, {"keys": provider.keys})
 
             def do_POST(self):
-                self.rfile.read(int(self.headers["Content-Length"]))
+                form = self.rfile.read(int(self.headers["Content-Length"])).decode()
                 known = "Basic " + base64.b64encode(":".join(CLIENT).encode()).decode()
                 if self.headers["Authorization"] == known:
-                    self.answer(
-                        200, {"access_token": provider.token(sub=CLIENT[0]), "expires_in": 3600, "token_type": "Bearer"}
-                    )
+                    token = provider.token(sub=CLIENT[0], exp=int(time.time()) + provider.lifetime)
+                    provider.granted.append(form)
+                    self.answer(200, {"access_token": token, "expires_in": provider.lifetime, "token_type": "Bearer"})
                 else:
                     self.answer(401, {"error": "invalid_client"})
 

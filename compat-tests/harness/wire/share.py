@@ -231,10 +231,10 @@ class State:
 
 
 class ShareGroup(Group):
-    """A share group id. `config` adds to QUICK. Sessions and records go to `leader`, by default the client's broker."""
+    """A share group id. `config` adds to `defaults`. Sessions and records go to `leader`, or the client's broker."""
 
-    def __init__(self, client: Client, name: str, config: dict[str, str] | None = None, leader=None):
-        super().__init__(client, name, QUICK | (config or {}))
+    def __init__(self, client: Client, name: str, config: dict[str, str] | None = None, leader=None, defaults=QUICK):
+        super().__init__(client, name, defaults | (config or {}))
         self.leader = leader or Place(*client.connection.socket.getpeername())
 
     def write(self, topic: str, count: int = 1, index: int = 0, **batch) -> int:

@@ -1,5 +1,7 @@
 """Alerts about a bucket that fails, or that has wrong objects."""
 
+import shutil
+
 import pytest
 
 from harness import tiering
@@ -85,11 +87,12 @@ def test_fires_when_an_object_is_corrupt(tiered, bucket, prefix, watch):
     prometheus.until_firing("RemoteObjectsCorrupt", meanwhile=lambda: tiering.fetch(tiered, topic, 0))
 
 
-def test_fires_when_a_crashed_leader_waits_for_the_store(tiered, proxy, watch):
+def test_fires_when_a_leader_without_its_log_waits_for_the_store(tiered, proxy, watch):
     prometheus = watch(tiered)
     tiering.offloaded(tiered, "orders")
     prometheus.until_silent("RemoteLeadersPending")
     tiered.kill()
+    shutil.rmtree(tiered.data / "orders-0")
     with proxy.faulty(Fault.REFUSE):
         tiered.start()
         prometheus.until_firing("RemoteLeadersPending")

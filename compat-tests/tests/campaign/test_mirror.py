@@ -42,7 +42,7 @@ def test_cuts_over_and_fails_back_a_hundred_times(run_campaign, part):
 @pytest.mark.parametrize("failure", ["kill", "cut-all-mirror-links", "power-cut"])
 def test_cuts_over_and_fails_back_when_each_step_fails(run_campaign, failure, aim):
     outcome = run_campaign(Plan(f"{CUTOVERS},{failure}", settings.SEED, in_order=True, aim=aim))
-    assert interrupted(outcome) >= {"copy", "drain", "start", "truncate"}
+    assert interrupted(outcome) >= {"copy", "drain", "start", "recover"}
 
 
 @pytest.fixture
@@ -95,14 +95,11 @@ def test_keeps_a_planned_cutover_when_all_power_fails(new_cutover_driver):
 
 @ROOT
 @pytest.mark.long
-def test_keeps_lowered_offsets_when_all_power_is_cut(new_cutover_driver):
+def test_keeps_the_records_before_copied_offsets_when_all_power_is_cut(new_cutover_driver):
     driver = new_cutover_driver("emergency-switch,power-cut-all")
-    standby = driver.standby
-    driver.lose_copied_tail(is_certain=True)
-    beyond = mirror.offsets(standby)
+    driver.lose_copied_tail()
     driver.mirror.run("--stop")
-    lowered = mirror.offsets(standby)
-    assert lowered != beyond
-    standby.cut_power(*standby.brokers)
-    mirror.settle(standby)
-    assert mirror.offsets(standby) == lowered
+    offsets = mirror.offsets(driver.standby)
+    assert offsets == driver.site.history.offsets
+    for (_, partition), offset in offsets.items():
+        assert offset <= mirror.end(driver.standby, partition)

@@ -36,7 +36,7 @@ def test_moves_to_a_new_cluster_when_each_step_is_confirmed(pair):
     assert "Paused 1 topic" in ottla.run("mirror", "pause", "main", "--topics", "logs").stdout
     Mirror(source, destination, "main").until_partition("logs", state="PAUSED")
     refusal = ottla.error("mirror", "cutover", "main", "--yes", "--timeout", "1s")
-    assert "Use `ottla mirror resume main`" in refusal and "`ottla mirror cutover main --emergency`" in refusal
+    assert "Use `ottla mirror resume main`" in refusal and "--emergency" not in refusal
     ottla.run("mirror", "resume", "main")
 
     assert "lets clients write to: logs, orders." in ottla.run("mirror", "cutover", "main", "--dry-run").stdout
@@ -68,7 +68,7 @@ def test_previews_the_loss_when_failing_back(pair, tmp_path):
     tiering.fill(main.start(), "orders", 3)
     own = log_of(main, "orders")
 
-    created = at_main.run("mirror", "create", "back", "--source", standby.bootstrap, *QUICK, code=NEEDS_ATTENTION)
+    created = at_main.run("mirror", "create", "back", "--source", standby.bootstrap, *QUICK)
     assert "`ottla mirror start back --topics PATTERN`" in created.stdout
     at_main.error("mirror", "start", "back", code=2)
     start = ["mirror", "start", "back", "--topics", ".*"]
@@ -76,10 +76,10 @@ def test_previews_the_loss_when_failing_back(pair, tmp_path):
     assert "orders" not in states(at_main.json("mirror", "list"))
     at_main.run(*start, "--yes", code=NEEDS_ATTENTION)
     [failed] = at_main.json("mirror", "describe", "--failed", code=NEEDS_ATTENTION)["mirrors"][0]["partitions"]
-    assert "`ottla mirror recover back --truncate`" in failed["reason"]
+    assert "`ottla mirror recover back`" in failed["reason"]
 
-    recover = ["mirror", "recover", "back", "--truncate"]
-    assert "from offset 10 on" in at_main.run(*recover, "--dry-run").stdout
+    recover = ["mirror", "recover", "back"]
+    assert "orders-PARTITION.*-stray" in at_main.run(*recover, "--dry-run").stdout
     assert "Add --yes" in at_main.error(*recover)
     assert log_of(main, "orders") == own
     at_main.run(*recover, "--yes")

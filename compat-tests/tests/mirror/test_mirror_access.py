@@ -1,11 +1,12 @@
 """Authentication, permissions, ACLs and secrets, between two clusters with SASL_SSL."""
 
+import json
 import re
 
 import pytest
 
 from harness import mirroring
-from harness.mirroring import ERROR, NEEDS_ATTENTION, Mirror, filled, until_copied
+from harness.mirroring import ERROR, NEEDS_ATTENTION, Mirror, commit, filled, until_committed, until_copied
 from harness.nodes import acls, sasl, view
 from harness.nodes.certificates import trust_store
 from harness.nodes.secure_cluster import SCRAM, USERS
@@ -60,6 +61,20 @@ def allow(cluster, operation: str, kind: str, name: str) -> None:
     until("the ACL", lambda: (operation, name) in rights(cluster))
 
 
+def revoke(cluster, name: str) -> None:
+    """Takes away all permissions of the user eve on a resource."""
+    ask(cluster, "DeleteAcls", 3, {"Filters": [ANY_ACL | {"PrincipalFilter": "User:eve", "ResourceNameFilter": name}]})
+    until("the revocation", lambda: all(resource != name for _, resource in rights(cluster)))
+
+
+def refusal_of(mirror: Mirror, *arguments: str) -> dict[str, list[str]]:
+    """Runs an action that must be refused before its timeout, and returns the differing objects by kind."""
+    done = mirror.attempt(*arguments, "--timeout", "3600", "--json")
+    assert done.returncode == ERROR, done
+    differences = json.loads(done.stdout)["comparison"]["differences"]
+    return {one["kind"]: one["objects"] for one in differences if one["kind"]}
+
+
 def test_creates_nothing_when_a_password_or_right_is_wrong(clusters):
     source, destination = clusters
     mirror = managed_by("app", *clusters)
@@ -95,6 +110,127 @@ def test_keeps_local_acls_when_those_of_the_source_change(new_cluster, source_ki
     until("the deletion of the copied ACLs", lambda: rights(destination) == local | {("read", "last")})
 
 
+def test_keeps_the_acls_when_the_source_revokes_them_after_a_cutover(clusters):
+    source, destination = clusters
+    filled(*source.brokers, "other")
+    for name in ("orders", "fenced"):
+        allow(source, "write", "topic", name)
+    mirror = managed_by("app", *clusters).create(auth(source, "app"))
+    revoke(source, "fenced")
+    output = mirror.run("--stop", "--drain", "--topics", "orders")
+    assert re.search("recently deleted.*\n  ALLOW User:eve WRITE on TOPIC fenced", output), output
+
+    # Neither the deletion of the only cut-over topic nor a restart lets the ACLs follow again.
+    revoke(source, "orders")
+    mirror.configure("--alter", auth(source, "app") | {"topics.exclude": "__.*,orders"})
+    ask(destination, "DeleteTopics", 4, {"TopicNames": ["orders"], "TimeoutMs": 10_000})
+    [node] = destination.brokers
+    node.kill()
+    node.start()
+    allow(source, "read", "topic", "guarded")
+    for topic in ("guarded", "plain"):
+        filled(*source.brokers, topic)
+    mirror.until_partition("plain")
+    until("the reason", lambda: "READ on TOPIC guarded" in str(mirror.describe()["errors"]))
+    assert "guarded" not in [row["topic"] for row in mirror.describe()["partitions"]]
+    assert rights(destination) == {("write", "orders")}
+
+    allow(destination, "read", "topic", "guarded")
+    mirror.until_partition("guarded")
+    allow(source, "read", "topic", "other")
+    assert refusal_of(mirror, "--stop", "--drain") == {"acls": ["ALLOW User:eve READ on TOPIC other from host *"]}
+    mirror.run("--stop", "--drain", "--topics", "plain")
+    output = mirror.run("--stop")
+    assert re.search("only the source has these ACLs.*\n  ALLOW User:eve READ on TOPIC other", output), output
+    assert re.search("only this cluster has these ACLs.*\n  ALLOW User:eve WRITE on TOPIC orders", output), output
+
+
+@pytest.mark.parametrize("is_revoked", [pytest.param(False, marks=pytest.mark.long), True])
+def test_refuses_the_failback_only_when_it_restores_a_right(clusters, is_revoked):
+    main, standby = clusters
+    allow(main, "write", "topic", "orders")
+    forth = managed_by("app", main, standby).create(auth(main, "app"))
+    until_copied(*main.brokers, *standby.brokers, "orders")
+    forth.run("--stop")
+    allow(standby, "read", "topic", "orders")
+    if is_revoked:
+        revoke(standby, "orders")
+    back = managed_by("app", standby, main).create(auth(standby, "app"))
+    back.run("--start", "--topics", ".*")
+    if is_revoked:
+        restored = {"acls": ["ALLOW User:eve WRITE on TOPIC orders from host *"]}
+        assert refusal_of(back, "--stop", "--drain") == restored
+        back.run("--stop", "--drain", "--accept", "acls")
+        assert refusal_of(forth, "--start", "--topics", ".*") == restored
+        assert rights(standby) == set()
+        revoke(main, "orders")
+    else:
+        back.run("--stop", "--drain")
+    forth.run("--start", "--topics", ".*")
+    allow(main, "read", "group", "later")
+    until("that the ACLs follow again", lambda: rights(standby) == rights(main))
+    assert (("write", "orders") in rights(standby)) != is_revoked
+
+
+def test_refuses_the_cutover_when_the_source_hides_groups(new_cluster, new_broker, source_kind):
+    source = new_cluster("1", kind=source_kind, secure=True, overrides=mirroring.SMALL).start()
+    destination = new_broker(mirroring.SMALL).start()
+    commit(*source.brokers, "billing", filled(*source.brokers, "orders"), 6)
+    for operation in ("read", "describe-configs"):
+        allow(source, operation, "topic", "orders")
+    config = auth(source, "eve") | {"acls.include": ""}
+    mirror = Mirror(source, destination)
+    for output in (mirror.configure("--create", config), mirror.run("--describe", "--watch")):
+        assert "the source hides the groups" in output and "the source hides the topics" in output
+    assert refusal_of(mirror, "--stop", "--drain").keys() == {"topics", "groups"}
+    assert refusal_of(mirror, "--stop", "--drain", "--topics", "orders").keys() == {"groups"}
+
+    # A user whose rights cover exactly what the mirror selects needs no flag.
+    allow(source, "describe", "group", "billing")
+    mirror.configure("--alter", config | {"topics.include": "orders", "groups.include": "billing"})
+    output = mirror.run("--stop", "--drain")
+    assert "not compared: ACLs" in output and "not compared: SCRAM users" in output
+    until_committed(destination, "billing", "orders", 6)
+
+
+@pytest.mark.long
+def test_refuses_the_cutover_when_a_client_has_no_password_here(new_cluster, source_kind):
+    source, destination = clusters = [
+        new_cluster("1", kind=kind, secure=True, overrides=mirroring.SMALL).start() for kind in (source_kind, "ottla")
+    ]
+
+    def add_user(cluster, name: str) -> None:
+        user = {"Name": name, "Mechanism": 1, "Iterations": 4096, "Salt": b"salt", "SaltedPassword": b"x" * 32}
+        ask(cluster, "AlterUserScramCredentials", 0, {"Deletions": [], "Upsertions": [user]})
+        users = lambda: ask(cluster, "DescribeUserScramCredentials", 0, {"Users": None})["Results"]
+        until("the user", lambda: name in [one["User"] for one in users()])
+
+    allow(source, "read", "topic", filled(*source.brokers, "orders"))
+    # The mirror's own user, and one without any permission, are no obstacles.
+    for name in ("eve", "app", "unused"):
+        add_user(source, name)
+    mirror = managed_by("app", *clusters).create(auth(source, "app"))
+    assert refusal_of(mirror, "--stop", "--drain") == {"users": ["User:eve"]}
+    add_user(destination, "eve")
+    assert "  User:unused" in mirror.run("--stop", "--drain")
+
+
+@pytest.mark.long
+def test_refuses_the_cutover_when_only_one_cluster_is_open(new_cluster, new_broker, source_kind):
+    source = new_broker(mirroring.SMALL, target=source_kind).start()
+    destination = new_cluster("1", secure=True, overrides=mirroring.SMALL).start()
+    filled(source, "orders")
+    mirror = managed_by("app", source, destination).create()
+    assert "the source allows everyone" in mirror.run("--stop", "--drain", code=ERROR)
+    mirror.run("--stop", "--drain", "--accept", "acls")
+
+    closed = new_cluster("1", kind=source_kind, secure=True, overrides=mirroring.SMALL).start()
+    filled(*closed.brokers, "orders")
+    authorizer = acls.PROPERTIES | {"allow.everyone.if.no.acl.found": "true", "super.users": "User:ANONYMOUS"}
+    mirror = Mirror(closed, new_broker(mirroring.SMALL | authorizer).start()).create(auth(closed, "app"))
+    assert "this cluster allows everyone" in mirror.run("--stop", "--drain", code=ERROR)
+
+
 def test_refuses_changes_when_the_user_may_not_alter(clusters):
     source, destination = clusters
     mirror = managed_by("app", *clusters).create(auth(source, "app"))
@@ -116,7 +252,7 @@ def test_hides_names_when_the_user_may_not_describe_them(clusters):
     source, destination = clusters
     filled(*destination.brokers, "orders")
     filled(*source.brokers, "private")
-    managed_by("app", *clusters).create(auth(source, "app"), NEEDS_ATTENTION).until_partition("private")
+    managed_by("app", *clusters).create(auth(source, "app")).until_partition("private")
     allow(destination, "describe", "cluster", "kafka-cluster")
     allow(destination, "describe", "topic", "orders")
     shown = managed_by("eve", *clusters).run("--describe", code=NEEDS_ATTENTION)
@@ -138,7 +274,7 @@ def test_shows_no_secret_when_it_reports_and_audits(clusters):
         shown.append(str(result))
     shown += [mirror.run("--stop"), mirror.run("--delete")]
 
-    for change in (source.bootstrap, "STOPPING"):
+    for change in (source.bootstrap, "STOPPED"):
         line = rf"{change}.*OttlaAlterMirror request\. Asked by User:app .*\(ottla\.audit\)"
         until(f"the audit line with {change}", lambda: re.search(line, node.log))
     assert [text for text in [*shown, *node.log.splitlines()] if USERS["app"] in text] == []

@@ -84,6 +84,61 @@ def test_has_the_same_start_when_the_source_deletes_records(pair):
         until_copied(source, destination, "whole")
 
 
+@pytest.mark.parametrize("is_tiered", [False, pytest.param(True, marks=pytest.mark.long)], ids=["local", "tiered"])
+def test_runs_no_retention_unless_it_is_set_here(pair, tmp_path, is_tiered):
+    busy = tiering.properties(tmp_path / "store") if is_tiered else tiering.BUSY
+    # The source never deletes anything, as if it had already raised its limits again.
+    source, destination = pair({"log.initial.task.delay.ms": "3600000"}, busy)
+    small = {"internal.segment.bytes": "1300"}
+    limits = {"by-time": {"retention.ms": "1"}, "by-size": {"retention.bytes": "1"}}
+    for topic, limit in (limits | {"witness": {}}).items():
+        filled(source, topic, 35, small | limit)
+    tiered = {"remote.storage.enable": str(is_tiered).lower()}
+    mirror = Mirror(source, destination).create(tiered | {"topics.include": "by-.*"})
+    own = {"topics.include": "witness", "topic.properties.exclude": "retention.ms"}
+    Mirror(source, destination, "archive").create(tiered | own)
+    for topic in (*limits, "witness"):
+        until_copied(source, destination, topic)
+    for topic in limits if is_tiered else ():
+        tiering.until_remote(destination, topic, 30)
+
+    tiering.configure(destination, "witness", {"retention.ms": "1"})
+    # After the second expiry, a whole round of retention has run.
+    for _ in range(2):
+        end = tiering.fill(source, "witness", 5)
+        tiering.until_offset(destination, "witness", tiering.EARLIEST, end)
+    assert [bounds(destination, topic) for topic in limits] == [(0, 35)] * 2
+
+    mirror.run("--stop")
+    for topic in limits:
+        until("retention after the cutover", lambda: bounds(destination, topic)[0] >= 30)
+
+
+@pytest.mark.long
+def test_replicates_a_new_topic_like_the_source(new_cluster):
+    source = new_cluster("3", overrides=mirroring.SMALL).start()
+    weak = {"default.replication.factor": "1", "min.insync.replicas": "1"}
+    destination = new_cluster("3", overrides=mirroring.SMALL | weak).start()
+    replicas = [[node.number for node in source.brokers]]
+    assert tiering.try_create(source.brokers[0], "orders", {"min.insync.replicas": "2"}, replicas)["ErrorCode"] == 0
+    view.until_whole(source, "orders", 1)
+    Mirror(source, destination).create()
+    view.until_whole(destination, "orders", 1)
+    assert len(view.partitions(destination, "orders")[0].replicas) == 3
+    until("the minimum", lambda: config(destination.brokers[0], "min.insync.replicas") == "2")
+
+
+@pytest.mark.long
+def test_only_warns_when_a_failback_returns_to_fewer_brokers(new_broker, new_cluster):
+    main = new_broker(mirroring.properties()).start()
+    standby = new_cluster("1+2", overrides=mirroring.SMALL).start()
+    filled(main, "orders")
+    Mirror(main, standby).create({"replication.factor": "2"}).run("--stop", "--drain")
+    back = Mirror(standby, main, "back").create()
+    back.run("--start", "--topics", "orders")
+    assert "the replication factor is 1 here and 2 at the source" in back.run("--stop", "--drain")
+
+
 def test_keeps_the_gaps_when_the_source_is_compacted(pair, source_kind):
     source, destination = pair(compaction.BUSY, {"log.cleaner.enable": "false"}, kind=source_kind)
     filled(source, "orders", 0, compaction.COMPACTED)
@@ -211,8 +266,7 @@ def test_registers_schemas_only_when_the_mirror_has_stopped(pair):
     first = old.register("first", registry.record("First"))
     # A running registry has created its own topic.
     assert new.get("/subjects") == []
-    mirror = Mirror(source, destination).create(code=mirroring.NEEDS_ATTENTION)
-    mirror.run("--start", "--topics", registry.TOPIC)
+    mirror = Mirror(source, destination).create()
     second = old.register("second", registry.record("Second"))
     until("the copied subjects", lambda: new.get("/subjects") == ["first", "second"])
     assert (new.name_of(first), new.name_of(second)) == ("First", "Second")
@@ -298,7 +352,7 @@ def test_repeats_nothing_when_a_share_group_reads_the_copy(pair):
 
 
 @pytest.mark.long
-def test_goes_on_when_the_copy_is_restored_from_its_bucket(pair, tmp_path):
+def test_waits_for_a_resume_when_the_copy_is_restored_from_its_bucket(pair, tmp_path):
     source, destination = pair(destination=tiering.properties(tmp_path / "store") | restores.BACKUPS)
     history = tiering.History(source, filled(source, "orders", 0))
     mirror = Mirror(source, destination).create(
@@ -321,7 +375,13 @@ def test_goes_on_when_the_copy_is_restored_from_its_bucket(pair, tmp_path):
 
     commit(source, "readers", "orders", end := history.fill(5))
     restores.restore(destination, "--offsets", "newest")
-    until_copied(source, destination.start(), "orders")
+    filled(source, "late")
+    destination.start()
+    assert mirror.until_partition("orders", state="PAUSED", source_offset=end)["offset"] < end
+    assert [row["topic"] for row in mirror.describe()["partitions"]] == ["orders"]
+    mirror.run("--resume")
+    for topic in ("orders", "late"):
+        until_copied(source, destination, topic)
     until_committed(destination, "readers", "orders", end)
     mirror.run("--stop", "--drain")
     history.leader = destination

@@ -1,17 +1,14 @@
 """Planned and emergency cutovers."""
 
 import math
-import os
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
 
-from harness import settings, tiering
+from harness import mirroring, tiering
 from harness.checks import metrics
 from harness.clients import rdkafka
-from harness.disks import consent
 from harness.mirroring import (
     ERROR,
     NEEDS_ATTENTION,
@@ -28,14 +25,10 @@ from harness.mirroring import (
     write,
 )
 from harness.waiting import until
-from harness.wire import markers, requests
-from harness.wire.connection import Connection
 from harness.wire.groups import Client
 from harness.wire.relay import Relay
 
 pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
-MARKER_BYTES = 78
-NOT_ENOUGH_REPLICAS = 19
 
 
 def gauge(broker, name: str) -> float:
@@ -81,82 +74,14 @@ def test_gives_up_the_drain_when_a_transaction_stays_open(pair):
     until_copied(source, destination, "orders")
 
 
-@pytest.mark.parametrize("is_cancelled", [False, True], ids=["started", "cancelled"])
-def test_keeps_the_commit_when_start_finds_a_transaction(pair, is_cancelled):
-    source, destination = pair()
-    filled(source, "orders")
-    mirror = Mirror(source, destination).create()
-    until_copied(source, destination, "orders")
-    mirror.run("--stop")
-    client, reports = rdkafka.producer(destination.bootstrap, transactional_id="late"), rdkafka.Deliveries()
-    rdkafka.repeated(lambda: client.init_transactions(settings.PATIENCE))
-    client.begin_transaction()
-    client.produce("orders", b"late", on_delivery=reports)
-    reports.wait(client)
-
-    with ThreadPoolExecutor() as threads:
-        started = threads.submit(mirror.attempt, "--start", "--topics", "orders")
-        assert "a transaction of this cluster is open" in mirror.until_partition("orders", state="WAITING")["reason"]
-        assert write(destination, "orders")[0] == POLICY_VIOLATION
-        if is_cancelled:
-            mirror.run("--stop")
-        rdkafka.repeated(lambda: client.commit_transaction(settings.PATIENCE))
-        assert started.result().returncode != ERROR
-    if not is_cancelled:
-        assert "lacks the 2 records from offset 10 on" in mirror.until_failed("orders")
-        mirror.run("--stop")
-    rdkafka.until_stable(destination.bootstrap, "orders", 1)
-    assert tiering.consume(destination, "orders")[10:] == [(10, b"late")]
-    assert write(destination, "orders") == (0, 12)
-
-
-def test_defers_a_needless_marker_when_the_topic_is_starting(pair):
-    """The coordinator must keep the marker, because the next leader may have a batch of its transaction."""
-    source, destination = pair()
-    filled(source, "orders")
-    mirror = Mirror(source, destination).create()
-    copy = until_copied(source, destination, "orders")
-    mirror.run("--stop")
-    history = tiering.History(destination, "orders")
-    history.write(7)
-
-    def abort(producer: int) -> int:
-        with Connection(destination) as connection:
-            [result] = connection.ask(*markers.marker("orders", producer, False))["Markers"]
-        return requests.only_partition(result, "orders")["ErrorCode"]
-
-    with ThreadPoolExecutor() as threads:
-        threads.submit(mirror.attempt, "--start", "--topics", "orders")
-        mirror.until_partition("orders", state="WAITING")
-        # Without its source, the topic cannot become a mirror topic.
-        source.kill()
-        assert [abort(7), abort(8)] == [0, NOT_ENOUGH_REPLICAS]
-        source.start()
-        until("the end of the start", lambda: abort(8) == 0)
-    assert [batch.producer_id for batch in log_of(destination, "orders")[len(copy) :]] == [7, 7]
-
-
-def test_follows_the_same_source_when_a_cutover_is_undone(pair):
-    source, destination = pair()
-    filled(source, "orders")
-    mirror = Mirror(source, destination).create()
-    until_copied(source, destination, "orders")
-    mirror.run("--stop")
-    tiering.fill(destination, "orders", 3, size=50)
-    tiering.fill(source, "orders", 10)
-    assert "lacks the 3 records from offset 10 on" in mirror.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
-    mirror.run("--recover", "--truncate")
-    until_copied(source, destination, "orders")
-
-
 def test_aborts_and_names_the_loss_when_the_source_is_dead(pair):
     source, destination = pair()
     history = tiering.History(source, filled(source, "orders"))
-    history.write(7)
     commit(source, "readers", "orders", 10)
     mirror = Mirror(source, destination).create()
-    copy = until_copied(source, destination, "orders")
     until_committed(destination, "readers", "orders", 10)
+    history.write(7)
+    copy = until_copied(source, destination, "orders")
     mirror.run("--pause")
     mirror.until_partition("orders", state="PAUSED")
     history.end(7, commit=True)
@@ -170,97 +95,34 @@ def test_aborts_and_names_the_loss_when_the_source_is_dead(pair):
     assert log_of(destination, "orders")[:-1] == copy
     assert write(destination, "orders") == (0, 16)
     assert [at for at, _ in tiering.consume(destination, "orders")] == [*range(10), 16]
-    assert 10 <= committed(destination, "readers", "orders")[0] <= 16
-
-
-@pytest.mark.parametrize("is_killed", [False, True], ids=["running", "killed"])
-def test_drops_no_record_when_both_clusters_issued_an_id(pair, is_killed):
-    source, destination = pair()
-    filled(source, "orders", 0)
-    early = [producer_id(destination) for _ in range(2)]
-    copied = [producer_id(source) for _ in range(4)]
-    assert early == copied[:2]
-    # A local batch would look like a duplicate of the first producer's, and the second producer would fence it.
-    for producer, epoch in zip(copied, (0, 3, 0, 0)):
-        assert write(source, "orders", b"old", producer_id=producer, epoch=epoch, sequence=0)[0] == 0
-    Mirror(source, destination).create().run("--stop", "--drain")
-    if is_killed:
-        destination.kill()
-        tiering.until_served(destination.start(), "orders")
-
-    for producer in [*early, producer_id(destination), producer_id(destination)]:
-        _, end = bounds(destination, "orders")
-        for _ in ("write", "retry"):
-            assert write(destination, "orders", producer_id=producer, epoch=0, sequence=0) == (0, end)
-    assert [value for _, value in tiering.consume(destination, "orders")] == [b"old"] * 4 + [b"new"] * 4
-
-
-@pytest.mark.parametrize("lost", [4, 3, pytest.param(1, marks=pytest.mark.long)])
-def test_writes_the_markers_again_when_the_log_loses_them(pair, lost):
-    source, destination = pair()
-    header = {"producer_id": producer_id(destination), "epoch": 0, "sequence": 0}
-    tiering.History(source, filled(source, "orders", 0)).write(7_000)
-    assert write(source, "orders", b"old", **header) == (0, 5)
-    mirror = Mirror(source, destination).create()
-    copy = until_copied(source, destination, "orders")
-    mirror.run("--stop")
-    mirror.run("--delete")
-    assert len(log_of(destination, "orders")) == len(copy) + 4
-    assert destination.terminate() == 0
-    [segment] = destination.segments("orders")
-    os.truncate(segment, segment.stat().st_size - lost * MARKER_BYTES)
-
-    # The second startup must find the markers, and must keep the producer's batch.
-    for attempt in ("write", "retry"):
-        destination.start()
-        if attempt == "write":
-            consent.elect_uncleanly(destination, "orders")
-        tiering.until_served(destination, "orders")
-        assert write(destination, "orders", **header) == (0, 10)
-        assert [value for _, value in tiering.consume(destination, "orders")] == [b"old", b"new"]
-        destination.kill()
+    assert committed(destination, "readers", "orders") == (10, "")
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("deleted", [0, 1])
-def test_writes_the_markers_again_when_no_producer_was_left(pair, deleted):
-    source, destination = pair()
-    header = {"producer_id": producer_id(destination), "epoch": 0, "sequence": 0}
-    assert write(source, filled(source, "orders", 0), b"old", **header) == (0, 0)
-    Mirror(source, destination).create().run("--stop", "--drain")
-    assert bounds(destination, "orders") == (0, 4)
-    tiering.delete_records(destination, "orders", deleted)
-    assert destination.terminate() == 0
-    [segment] = destination.segments("orders")
-    os.truncate(segment, segment.stat().st_size - 2 * MARKER_BYTES)
+def test_cuts_over_the_others_when_a_partition_and_a_coordinator_are_offline(new_broker, new_cluster):
+    source = new_broker(mirroring.properties()).start()
+    overrides = {"offsets.topic.num.partitions": "2", "offsets.topic.replication.factor": "1"}
+    cluster = new_cluster("1+2", overrides=overrides).start()
+    history = tiering.History(source, filled(source, "orders", partitions=2))
+    history.write(7)
+    commit(source, "readers", "orders", 5)
+    mirror = Mirror(source, cluster).create({"replication.factor": "1"})
+    mirror.until_partition("orders", 0, offset=15)
+    mirror.until_partition("orders", 1, offset=10)
+    until("the offsets topic", lambda: all(list(node.data.glob("__consumer_offsets-*")) for node in cluster.brokers))
+    [offline] = [node for node in cluster.brokers if bounds(node, "orders")]
+    [online] = [node for node in cluster.brokers if bounds(node, "orders", 1)]
+    assert offline is not online
+    assert offline.terminate() == 0
+    source.kill()
 
-    for attempt in ("write", "retry"):
-        destination.start()
-        if attempt == "write":
-            consent.elect_uncleanly(destination, "orders")
-        tiering.until_served(destination, "orders")
-        assert write(destination, "orders", **header) == (0, 4)
-        destination.kill()
-
-
-def test_drops_no_record_when_an_expired_producer_returns(pair):
-    """At the cutover, the mirrored producer has expired. A startup that reads the whole log finds it again."""
-    expiry = {"producer.id.expiration.ms": "1", "producer.id.expiration.check.interval.ms": "100"}
-    source, destination = pair(destination=expiry)
-    header = {"producer_id": producer_id(destination), "epoch": 0, "sequence": 0}
-    assert write(source, filled(source, "orders", 0), b"old", **header) == (0, 0)
-    mirror = Mirror(source, destination).create()
-    until_copied(source, destination, "orders")
-    with Connection(destination) as connection:
-        ask = lambda: connection.ask("DescribeProducers", 0, {"Topics": [{"Name": "orders", "PartitionIndexes": [0]}]})
-        until("the expiry", lambda: not ask()["Topics"][0]["Partitions"][0]["ActiveProducers"])
-    mirror.run("--stop")
-    destination.kill()
-    destination.properties["producer.id.expiration.ms"] = "86400000"
-    destination.write_config()
-    tiering.until_served(destination.start(), "orders")
-    assert write(destination, "orders", **header)[0] == 0
-    assert [value for _, value in tiering.consume(destination, "orders")] == [b"old", b"new"]
+    assert "orders-0 cannot take writes" in Mirror(source, online).run("--stop", "--timeout", "2", code=NEEDS_ATTENTION)
+    assert tiering.fill(online, "orders", 5, partition=1) == 15
+    # The returning leader finishes its own cutover, although the mirror is gone.
+    Mirror(source, online).run("--delete")
+    offline.start()
+    until("the first write", lambda: write(offline, "orders") == (0, 16))
+    assert [at for at, _ in tiering.consume(offline, "orders")] == [*range(10), 16]
 
 
 def test_reports_records_when_a_producer_was_forgotten(pair):
@@ -270,7 +132,6 @@ def test_reports_records_when_a_producer_was_forgotten(pair):
     assert write(source, "orders", producer_id=copied, epoch=0, sequence=0) == (0, 0)
     mirror = Mirror(source, destination).create()
     mirror.run("--stop", "--drain")
-    # This cluster never had a producer, so it needs no marker.
     assert write(destination, "orders", producer_id=producer_id(destination), epoch=0, sequence=0) == (0, 1)
 
     tiering.fill(source, "orders", 5)

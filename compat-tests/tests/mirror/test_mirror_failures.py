@@ -1,15 +1,15 @@
-"""The source cluster is untrusted input.
+"""The source cluster is untrusted input. Its deletions never stop the copy.
 A partition that cannot be mirrored any further keeps its records, and reports the cause."""
 
 import shutil
 import time
 
 import pytest
-from confluent_kafka.admin import NewPartitions
 
-from harness import tiering
-from harness.clients import rdkafka
+from harness import mirroring, tiering
+from harness.checks import metrics
 from harness.mirroring import (
+    ERROR,
     NEEDS_ATTENTION,
     Mirror,
     bounds,
@@ -21,14 +21,18 @@ from harness.mirroring import (
     until_copied,
     write,
 )
-from harness.nodes import compaction
+from harness.nodes import compaction, view
 from harness.waiting import until
+from harness.wire import markers
+from harness.wire.connection import Connection
 from harness.wire.groups import Client
-from harness.wire.raw import batches
+from harness.wire.raw import batches, build_batch
 
 pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
 #: The healthy partition must share its responses with the failed one.
 ONE_FETCHER = {"num.fetchers": "1"}
+#: The mirror topics keep the records that the source deletes.
+ARCHIVE = {"topic.properties.exclude": "retention.*"}
 
 
 def pause(mirror: Mirror) -> None:
@@ -45,39 +49,80 @@ def test_keeps_the_copy_when_the_source_recreates_the_topic(pair):
     assert "no such partition" in mirror.until_failed("orders")
     filled(source, "orders", 20)
     until("the new cause", lambda: "created another one" in mirror.until_failed("orders"))
-    assert "delete the topic here" in mirror.until_failed("orders")
-    assert "Nothing was changed" in mirror.run("--recover", "--truncate", "--skip", code=NEEDS_ATTENTION)
     assert log_of(destination, "orders") == copy
 
-    Client(destination).drop("orders")
+    mirror.run("--recover")
     until_copied(source, destination, "orders")
 
 
-def test_skips_only_with_consent_when_records_expire_ahead(pair):
-    source, destination = pair()
-    filled(source, "orders", partitions=2)
-    mirror = Mirror(source, destination).create(ONE_FETCHER)
-    copy = until_copied(source, destination, "orders")
-    pause(mirror)
-    tiering.fill(source, "orders", 20)
-    tiering.delete_records(source, "orders", 22)
-    mirror.run("--resume")
-    reason = mirror.until_failed("orders")
-    assert "deleted the offsets 10 to 21" in reason and "--recover --skip" in reason
-    tiering.fill(source, "orders", 5, partition=1)
-    until_copied(source, destination, "orders", 1)
-    admin = rdkafka.admin(source.bootstrap)
-    admin.create_partitions([NewPartitions("orders", 3)])["orders"].result()
-    mirror.until_partition("orders", 2, state="MIRRORING")
-    assert "Nothing was changed" in mirror.run("--recover", "--truncate", code=NEEDS_ATTENTION)
-    assert log_of(destination, "orders") == copy
-
-    mirror.run("--recover", "--skip")
-    until_copied(source, destination, "orders")
-    tiering.check(destination, "orders", 22, 30)
+def skipped(destination) -> float:
+    return metrics.of(destination)[metrics.sample("ottla_mirror_skipped_records_total", mirror="old")]
 
 
-def test_truncates_only_with_consent_when_the_source_loses_a_tail(pair, tmp_path):
+def test_goes_on_when_the_source_deletes_records_ahead(pair, source_kind):
+    source, destination = pair(kind=source_kind)
+    filled(source, "orders")
+    mirror = Mirror(source, destination).create()
+    # The source's start is inside a batch, and then at its end.
+    for end, start, total in ((30, 22, 10), (50, 50, 30)):
+        until_copied(source, destination, "orders")
+        pause(mirror)
+        tiering.fill(source, "orders", 20)
+        tiering.delete_records(source, "orders", start)
+        mirror.run("--resume")
+        until_copied(source, destination, "orders")
+        tiering.check(destination, "orders", start, end)
+        assert skipped(destination) == total
+    assert "skips the offsets 10 to 19 of orders-0" in destination.log
+    mirror.run("--stop", "--drain")
+    assert write(destination, "orders") == (0, 50)
+
+
+@pytest.mark.long
+def test_keeps_older_records_on_all_replicas_when_a_marker_is_in_the_gap(new_broker, new_cluster):
+    source = new_broker(mirroring.properties()).start()
+    cluster = new_cluster("1+2", overrides=mirroring.SMALL).start()
+    history = tiering.History(source, filled(source, "orders", 0))
+    history.fill(5)
+    history.write(1)
+    mirror = Mirror(source, cluster).create(ARCHIVE | {"replication.factor": "2"})
+    mirror.until_partition("orders", offset=10)
+    for end in (16, 27):
+        pause(mirror)
+        history.end(1, commit=False)
+        tiering.delete_records(source, "orders", history.fill(5))
+        mirror.run("--resume")
+        mirror.until_partition("orders", state="MIRRORING", offset=end)
+        mirror.until_partition("orders", state="MIRRORING", offset=history.write(1) + 5)
+    history.end(1, commit=True)
+    mirror.until_partition("orders", offset=33)
+
+    expected = [(at, tiering.value(at)) for at in (*range(5), *range(27, 32))]
+    for _ in cluster.brokers:
+        view.until_whole(cluster, "orders", 1)
+        assert tiering.consume(cluster, "orders") == expected
+        leader = cluster.nodes[view.partitions(cluster, "orders")[0].leader]
+        assert leader.terminate() == 0
+        leader.start()
+    mirror.until_partition("orders", state="MIRRORING", lag=0)
+
+
+@pytest.mark.long
+def test_goes_on_when_the_source_deletes_everything_after_a_failback(pair):
+    main, standby = pair()
+    filled(main, "orders")
+    forth = Mirror(main, standby).create()
+    forth.run("--stop", "--drain")
+    back = Mirror(standby, main, "back").create()
+    back.run("--start", "--topics", "orders")
+    # The main cluster still has only its own records, and its next leader has never compared them.
+    assert main.terminate() == 0
+    tiering.delete_records(standby, "orders", tiering.fill(standby, "orders", 10))
+    tiering.fill(standby, "orders", 5)
+    until_copied(standby, main.start(), "orders")
+
+
+def test_keeps_the_copy_when_the_source_loses_a_tail(pair, tmp_path):
     source, destination = pair()
     commit(source, "readers", filled(source, "orders"), 8)
     assert source.terminate() == 0
@@ -93,83 +138,141 @@ def test_truncates_only_with_consent_when_the_source_loses_a_tail(pair, tmp_path
     assert source.start().terminate() == 0
     tiering.fill(source.start(), "orders", 10)
     reason = mirror.until_partition("orders", state="FAILED", source_offset=20)["reason"]
-    assert "lacks the 5 records from offset 10 on" in reason and "--recover --truncate" in reason
+    assert "records from offset 10 on" in reason and "--recover" in reason
     assert log_of(destination, "orders") == copy
 
-    mirror.run("--recover", "--truncate")
+    mirror.run("--recover")
     until_copied(source, destination, "orders")
     until_committed(destination, "readers", "orders", 8)
     [kept] = destination.data.glob("orders-0.*-stray/*.log")
     assert copy[-1] in batches(kept.read_bytes())
 
 
-@pytest.mark.parametrize("start", [17, pytest.param(20, marks=pytest.mark.long), 25])
-@pytest.mark.parametrize("consent", ["--truncate", pytest.param("--skip", marks=pytest.mark.long)])
-def test_asks_first_when_the_standby_has_deleted_the_fork(pair, consent, start):
-    main, standby = pair()
-    filled(main, "orders")
-    mirror = Mirror(main, standby).create()
-    until_copied(main, standby, "orders")
-    mirror.run("--stop")
-    tiering.fill(main, "orders", 10, size=50)
-    own = log_of(main, "orders")
-    tiering.fill(standby, "orders", 20)
-    tiering.delete_records(standby, "orders", start)
-    back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
-    assert "it ever had the 20 records" in back.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
-    assert log_of(main, "orders") == own
-
-    if consent == "--skip" and start < 20:
-        assert "Nothing was changed" in back.run("--recover", "--skip", code=NEEDS_ATTENTION)
-        consent = "--truncate"
-    back.run("--recover", consent)
-    until("the standby's offsets", lambda: bounds(main, "orders") == (start, 30))
-    assert log_of(main, "orders") == log_of(standby, "orders")
-    kept = [batch for file in main.data.glob("orders-0.*-stray/*.log") for batch in batches(file.read_bytes())]
-    assert kept == (own if consent == "--truncate" else [])
-
-
-def test_truncates_nothing_when_a_started_topic_is_unrelated(pair):
+def test_changes_nothing_when_a_started_topic_is_unrelated(pair):
     source, destination = pair()
     own = {}
-    for topic, count in {"shorter": 5, "equal": 10, "longer": 15}.items():
-        filled(source, topic)
-        tiering.fill(destination, filled(destination, topic, 0), count, size=50)
+    for topic, count in {"shorter": 5, "equal": 10, "longer": 15, "purged": 5}.items():
+        filled(source, topic, config={"retention.ms": "86400000"})
+        tiering.fill(destination, filled(destination, topic, 0, {"retention.ms": "-1"}), count, size=50)
         own[topic] = log_of(destination, topic)
-    mirror = Mirror(source, destination).create(code=NEEDS_ATTENTION)
+    tiering.delete_records(source, "purged", 5)
+    mirror = Mirror(source, destination).create()
     mirror.run("--start", "--topics", ".*", code=NEEDS_ATTENTION)
     for topic in own:
-        assert "is not the one that was copied" in mirror.until_failed(topic)
-    assert "Nothing was changed" in mirror.run("--recover", "--truncate", "--skip", code=NEEDS_ATTENTION)
+        assert "records from offset 0 on" in mirror.until_failed(topic)
+        assert view.config_by(destination, view.TOPIC_CONFIGS, topic, "retention.ms") == "-1"
     source.kill()
     assert mirror.run("--stop").count("the source's records may differ") == len(own)
     assert {topic: log_of(destination, topic) for topic in own} == own
     assert write(destination, "longer") == (0, 15)
 
 
+def is_in_doubt(mirror: Mirror) -> bool:
+    return any("compacted differently" in note for note in mirror.describe()["notes"])
+
+
+def until_caught_up(mirror: Mirror) -> None:
+    mirror.until_partition("orders", state="MIRRORING", offset=bounds(mirror.source, "orders")[1])
+
+
+def compact(source) -> None:
+    compaction.produce(source.bootstrap, "orders", map(compaction.record, range(400)))
+    compaction.compacted(source, "orders")
+
+
 @pytest.mark.long
-def test_fails_when_a_tombstone_is_compacted_during_a_pause(pair):
+@pytest.mark.parametrize("remedy", ["recover", "accept"])
+def test_has_a_doubt_when_a_tombstone_and_a_marker_are_compacted_during_a_pause(pair, remedy):
     source, destination = pair(compaction.BUSY, {"log.cleaner.enable": "false"})
     filled(source, "orders", 0, compaction.COMPACTED | {"delete.retention.ms": "100"})
     assert write(source, "orders", b"deleted later", key=b"gone") == (0, 0)
+    batch = build_batch([b"aborted"], key=b"open", producer_id=7, epoch=0, sequence=0, attributes=tiering.TRANSACTIONAL)
+    assert tiering.append(source, "orders", batch, TransactionalId="seven")["ErrorCode"] == 0
     mirror = Mirror(source, destination).create()
-    copy = until_copied(source, destination, "orders")
+    until_copied(source, destination, "orders")
+    assert not is_in_doubt(mirror)
     pause(mirror)
-    assert write(source, "orders", None, key=b"gone") == (0, 1)
+    with Connection(source) as connection:
+        # With a higher epoch, compaction does not keep the batch as the last one of its producer.
+        connection.ask(*markers.marker("orders", 7, False, epoch=1))
+    assert write(source, "orders", None, key=b"gone") == (0, 3)
 
-    def is_gone() -> bool:
-        compaction.produce(source.bootstrap, "orders", map(compaction.record, range(200)))
-        return b"gone" not in compaction.last_per_key(compaction.compacted(source, "orders"))
+    def are_gone() -> bool:
+        compact(source)
+        return not any(batch.count for batch in log_of(source, "orders") if batch.base_offset <= 3)
 
-    until("the removal of the tombstone", is_gone)
+    until("the removal of the tombstone and the marker", are_gone)
+    commit(source, "readers", "orders", 20)
     mirror.run("--resume")
-    reason = mirror.until_failed("orders")
-    assert "has compacted offset 1 " in reason and "--recover --skip" in reason
-    assert log_of(destination, "orders") == copy
+    until_caught_up(mirror)
+    until_committed(destination, "readers", "orders", 20)
+    destination.kill()
+    destination.start()
+    until("the stored doubt", lambda: is_in_doubt(mirror))
+    assert "--accept compaction" in mirror.run("--stop", "--drain", code=ERROR)
 
-    mirror.run("--recover", "--skip")
-    tiering.until_offset(destination, "orders", tiering.LATEST, bounds(source, "orders")[1])
-    assert tiering.consume(destination, "orders") == [(0, b"deleted later"), *tiering.consume(source, "orders")]
+    if remedy == "recover":
+        # With 100 ms, even the new copy could take too long.
+        tiering.configure(source, "orders", {"delete.retention.ms": "3600000"})
+        mirror.run("--recover")
+    mirror.run("--stop", "--drain", *(["--accept", "compaction"] if remedy == "accept" else []))
+    left = [(0, b"deleted later")] if remedy == "accept" else []
+    assert tiering.consume(destination, "orders") == left + tiering.consume(source, "orders")
+
+
+@pytest.mark.long
+def test_finishes_the_first_copy_when_tombstones_expire_at_once(pair):
+    source, destination = pair(compaction.BUSY)
+    filled(source, "orders", 0, compaction.COMPACTED | {"delete.retention.ms": "100"})
+    records = [compaction.record(number) | {"key": f"k{number % 2 and number}"} for number in range(1000)]
+    compaction.produce(source.bootstrap, "orders", records)
+    compaction.compacted(source, "orders")
+    until_caught_up(Mirror(source, destination).create({"mirror.replication.throttled.rate": "30000"}))
+
+
+@pytest.mark.long
+def test_has_no_doubt_when_the_standby_compacts_before_a_failback(pair):
+    main, standby = pair(destination=compaction.BUSY)
+    filled(main, "orders", 0, compaction.COMPACTED)
+    # The standby removes this batch, which is the last one that both clusters share.
+    assert write(main, "orders", key=b"k0") == (0, 0)
+    forth = Mirror(main, standby).create()
+    forth.run("--stop", "--drain")
+    compact(standby)
+    back = Mirror(standby, main, "back").create()
+    back.run("--start", "--topics", "orders")
+    back.run("--stop", "--drain")
+    forth.run("--start", "--topics", "orders")
+    assert not is_in_doubt(back) and not is_in_doubt(forth)
+
+
+@pytest.mark.long
+def test_has_a_doubt_when_the_source_stops_compacting(pair):
+    source, destination = pair()
+    filled(source, "orders", 0, {"cleanup.policy": "compact"})
+    mirror = Mirror(source, destination).create()
+    assert not is_in_doubt(mirror)
+    tiering.configure(source, "orders", {"cleanup.policy": "delete"})
+    assert "--accept compaction" in mirror.run("--stop", "--drain", code=ERROR)
+
+
+@pytest.mark.long
+def test_skips_a_response_when_it_is_too_long_for_the_memory(relayed, new_broker):
+    source, relay = relayed
+    destination = new_broker({"ottla.memory.bytes": 128 << 20}).start()
+    filled(source, "orders")
+    assert write(source, "orders", b"valid value") == (0, 10)
+    relay.change = lambda response: response + bytes(16 << 20) if b"valid value" in response else response
+    mirror = Mirror(source, destination).create()
+    reasons = lambda: [row["reason"] or "" for row in mirror.describe()["partitions"]]
+    until("the reason", lambda: "too long. Raise ottla.memory.bytes" in str(reasons()))
+
+    relay.change = lambda response: response
+    until_copied(source, destination, "orders")
+    # More than the mirror's whole budget passes through the tail cache, which must not keep all of it.
+    for _ in range(200):
+        assert write(source, "orders", bytes(200_000))[0] == 0
+    until_caught_up(mirror)
 
 
 @pytest.mark.long
@@ -195,8 +298,7 @@ def test_stops_before_a_batch_when_it_arrives_corrupt(relayed, new_broker):
 def compact_behind(source, destination) -> None:
     """Stops the destination, and lets the source compact records that the destination has not mirrored yet."""
     assert destination.terminate() == 0
-    compaction.produce(source.bootstrap, "orders", map(compaction.record, range(400)))
-    compaction.compacted(source, "orders")
+    compact(source)
 
 
 @pytest.mark.long
@@ -210,11 +312,12 @@ def test_suspects_lost_tombstones_when_timestamps_run_ahead(pair):
     # The mirror has now lagged for longer than tombstones are retained, but its last timestamp is recent.
     time.sleep(10.5)
     destination.start()
-    assert "has compacted offset 1 " in mirror.until_failed("orders")
+    until_caught_up(mirror)
+    assert is_in_doubt(mirror)
 
 
 @pytest.mark.long
-def test_goes_on_when_an_old_compacted_copy_restarts(pair):
+def test_has_no_doubt_when_an_old_compacted_copy_restarts(pair):
     source, destination = pair(compaction.BUSY)
     filled(source, "orders", 0, compaction.COMPACTED | {"delete.retention.ms": "60000"})
     assert write(source, "orders", key=b"early") == (0, 0)
@@ -223,7 +326,8 @@ def test_goes_on_when_an_old_compacted_copy_restarts(pair):
     time.sleep(61)
     compact_behind(source, destination)
     destination.start()
-    mirror.until_partition("orders", state="MIRRORING", offset=bounds(source, "orders")[1])
+    until_caught_up(mirror)
+    assert not is_in_doubt(mirror)
 
 
 @pytest.mark.long

@@ -62,8 +62,6 @@ def old_kafka(request, new_broker, tmp_path):
 
 def test_counts_exactly_when_streams_moves_from_kafka(brokers, tmp_path):
     source, destination = brokers
-    # Because this cluster has had a producer, the cutover writes markers into the application's topics.
-    producer_id(destination)
     words = WordCount(source, "words", tmp_path)
     mirror = Mirror(source, destination).create()
     words.feed(1000)
@@ -105,18 +103,22 @@ def test_continues_when_a_java_consumer_moves_from_kafka(brokers, new_member):
 
 
 @pytest.mark.parametrize("is_killed", [False, True], ids=["stopped", "killed"])
-def test_starts_kafka_when_the_cutover_has_reset_producers(pair, is_killed):
+def test_starts_kafka_when_the_cutover_has_aborted_a_transaction(pair, is_killed):
     source, destination = pair(destination=kafka3.PATIENT)
     commit(source, "readers", filled(source, "orders"), 7, "copied")
-    early = [producer_id(destination) for _ in range(2)]
-    for producer, epoch in zip(early, (0, 3)):
-        assert write(source, "orders", b"old", producer_id=producer, epoch=epoch, sequence=0)[0] == 0
     mirror = Mirror(source, destination).create()
-    mirror.run("--stop", "--drain")
+    until_committed(destination, "readers", "orders", 7, "copied")
+    copied = producer_id(source)
+    assert write(source, "orders", b"old", producer_id=copied, epoch=0, sequence=0)[0] == 0
+    unfinished = producer_id(source)
+    tiering.History(source, "orders").write(unfinished)
+    until_copied(source, destination, "orders")
+    mirror.run("--stop")
     mirror.run("--delete")
+    assert write(destination, "orders")[0] == 0
     copy = log_of(destination, "orders")
-    *markers, reset = copy[len(log_of(source, "orders")) :]
-    assert {marker.producer_id for marker in markers} == set(early) and reset.producer_id >> 48 == 0x4F40
+    marker, _ = copy[len(log_of(source, "orders")) :]
+    assert marker.producer_id == unfinished
 
     client = Client(destination)
     if is_killed:
@@ -124,9 +126,11 @@ def test_starts_kafka_when_the_cutover_has_reset_producers(pair, is_killed):
     hand_over(destination, client, "kafka")
     assert log_of(destination, "orders") == copy
     until_committed(destination, "readers", "orders", 7, "copied")
-    for producer in [*early, producer_id(destination)]:
-        assert write(destination, "orders", producer_id=producer, epoch=0, sequence=0)[0] == 0
-    assert [value for _, value in tiering.consume(destination, "orders")[10:]] == [b"old"] * 2 + [b"new"] * 3
+    # Although Ottla has issued no id, Kafka does not count from 0, as a source may have done.
+    producer = producer_id(destination)
+    assert producer not in (copied, unfinished) and producer >= 1 << 40
+    assert write(destination, "orders", producer_id=producer, epoch=0, sequence=0)[0] == 0
+    assert [value for _, value in tiering.consume(destination, "orders")[10:]] == [b"old", b"new", b"new"]
     # The topic still has the hidden config that its cutover set.
     tiering.configure(destination, "orders", {"retention.ms": "-1"})
 
@@ -156,7 +160,7 @@ def test_moves_a_cluster_when_the_source_has_zookeeper(old_kafka, new_broker):
     admin = rdkafka.admin(source.bootstrap)
     admin.delete_topics(["recreated"])["recreated"].result()
     rdkafka.produce(source.bootstrap, "recreated", [{"value": "other"}] * 20, batch_num_messages=5)
-    until("the cause", lambda: "is not the one that was copied" in mirror.until_failed("recreated"))
+    until("the cause", lambda: "are not all the source's" in mirror.until_failed("recreated"))
     assert log_of(destination, "recreated") == copy
 
 
@@ -172,6 +176,10 @@ def test_admits_a_kafka_broker_only_when_no_copy_exists(new_broker, new_cluster)
     mirror.run("--stop")
     kafka.wait_started()
     assert "broker 2 runs Kafka" in mirror.run("--start", "--topics", "orders", code=mirroring.ERROR)
+
+
+#: The source has two replicas, and the destination only one broker.
+DRAIN = ("--stop", "--drain", "--accept", "replicas")
 
 
 def with_replaced_leader(new_cluster, new_broker, config: dict[str, str]) -> tuple:
@@ -192,14 +200,14 @@ def with_replaced_leader(new_cluster, new_broker, config: dict[str, str]) -> tup
 def test_finds_the_next_leader_when_a_replaced_one_answers(new_cluster, new_broker):
     mirror, _, new = with_replaced_leader(new_cluster, new_broker, {})
     until_copied(new, mirror.destination, "orders")
-    mirror.run("--stop", "--drain")
+    mirror.run(*DRAIN)
 
 
 @pytest.mark.root("each node has its own network namespace")
 def test_refuses_the_drain_when_a_replaced_leader_answers(new_cluster, new_broker):
     # Within this interval, the mirror does not look for newer metadata at another broker.
     mirror, old, new = with_replaced_leader(new_cluster, new_broker, {"refresh.topics.interval.ms": "600000"})
-    assert "brokers disagree" in mirror.run("--stop", "--drain", "--timeout", "5", code=mirroring.ERROR)
+    assert "brokers disagree" in mirror.run(*DRAIN, "--timeout", "5", code=mirroring.ERROR)
     old.kill()
-    mirror.run("--stop", "--drain")
+    mirror.run(*DRAIN)
     assert log_of(mirror.destination, "orders") == log_of(new, "orders")

@@ -9,7 +9,7 @@ import pytest
 
 from harness import settings, tiering
 from harness.disks import consent
-from harness.mirroring import ERROR, NEEDS_ATTENTION, Mirror, bounds, filled, log_of, producer_id, until_copied, write
+from harness.mirroring import NEEDS_ATTENTION, Mirror, bounds, filled, log_of, until_copied, write
 from harness.waiting import until
 from harness.wire.relay import Relay
 
@@ -32,17 +32,17 @@ def copied(source, destination) -> Mirror:
     return mirror
 
 
-def remove_segment(broker) -> int:
-    """Stops the broker, removes its second segment, and returns the first offset of the gap."""
+def remove_segment(broker, index: int = 1) -> int:
+    """Stops the broker, removes a segment, and returns the first offset of the gap."""
     assert broker.terminate() == 0
-    segment = broker.segments("orders")[:-1][1]
+    segment = broker.segments("orders")[index]
     segment.unlink()
     return int(segment.stem)
 
 
-def lose_file(broker) -> int:
+def lose_file(broker, index: int = 1) -> int:
     """Like `remove_segment`, but then starts the broker and accepts the loss of the records."""
-    gap = remove_segment(broker)
+    gap = remove_segment(broker, index)
     consent.elect_uncleanly(broker.start(), "orders")
     until("the leader", lambda: bounds(broker, "orders"))
     return gap
@@ -51,17 +51,17 @@ def lose_file(broker) -> int:
 def test_copies_again_when_the_copy_has_lost_a_file(pair):
     source, destination = pair()
     mirror = copied(source, destination)
-    assert source.terminate() == 0
     lose_file(destination)
-    until("the kept segments", lambda: list(destination.data.glob("*-stray")))
-    source.start()
+    assert "--recover" in mirror.until_failed("orders")
+    mirror.run("--recover")
+    assert list(destination.data.glob("*-stray/*.log"))
     until_copied(source, destination, "orders")
     mirror.run("--stop", "--drain", "--timeout", "30")
     assert log_of(destination, "orders") == log_of(source, "orders")
 
 
 @pytest.mark.long
-def test_keeps_a_prefix_when_the_cutover_elects_a_gap(new_broker, new_cluster):
+def test_keeps_the_later_records_when_the_cutover_elects_a_gap(new_broker, new_cluster):
     source = new_broker().start()
     cluster = new_cluster("1+2", overrides={"offsets.topic.num.partitions": "1"}).start()
     filled(source, "orders", 0, SMALL_SEGMENTS)
@@ -69,19 +69,16 @@ def test_keeps_a_prefix_when_the_cutover_elects_a_gap(new_broker, new_cluster):
     [leader] = until("the leader", lambda: [node for node in cluster.brokers if bounds(node, "orders")])
     fill(source, leader)
     gap = remove_segment(leader)
-    assert "the brokers continue the cutover" in mirror.run("--stop", "--timeout", "1", code=ERROR)
+    mirror.run("--stop", "--timeout", "1", code=NEEDS_ATTENTION)
     consent.elect_uncleanly(leader.start(), "orders")
-    mirror.until_partition("orders", state="STOPPED", offset=gap)
-    assert log_of(leader, "orders") == [batch for batch in log_of(source, "orders") if batch.base_offset < gap]
-    until("the first write", lambda: write(leader, "orders") == (0, gap))
-    assert list(leader.data.glob("*-stray/*.log"))
+    until("the first write", lambda: write(leader, "orders") == (0, 40))
+    offsets = [at for at, _ in tiering.consume(leader, "orders")]
+    assert offsets[:gap] == list(range(gap)) and gap not in offsets and offsets[-2:] == [39, 40]
 
 
 @pytest.mark.long
-def test_copies_again_when_a_file_is_lost_after_the_drain(pair):
+def test_reports_the_loss_when_a_file_is_lost_after_the_drain(pair):
     source, destination = pair()
-    # If the cluster has had a producer, a cutover writes markers, which would keep mirroring from continuing.
-    producer_id(destination)
     copied(source, destination)
     drained, may_cut_over = threading.Event(), threading.Event()
 
@@ -93,17 +90,13 @@ def test_copies_again_when_a_file_is_lost_after_the_drain(pair):
     with closing(Relay().to(destination)) as relay, ThreadPoolExecutor() as pool:
         relay.inspect = hold_the_cutover
         tool = Mirror(source, SimpleNamespace(bootstrap=f"127.0.0.1:{relay.port}"))
-        cutover = pool.submit(tool.run, "--stop", "--drain")
+        cutover = pool.submit(tool.run, "--stop", "--drain", code=NEEDS_ATTENTION)
         assert drained.wait(settings.PATIENCE)
-        assert source.terminate() == 0
-        lose_file(destination)
+        # Otherwise the mirror would repair the log before the cutover.
+        Mirror(source, destination).run("--pause")
+        gap = lose_file(destination, -1)
         may_cut_over.set()
-        until("the end of the first switch", lambda: "copies orders again" in destination.log)
-        assert write(destination, "orders")[0] != 0
-        source.start()
-        cutover.result()
-    assert log_of(destination, "orders")[:-1] == log_of(source, "orders")
-    assert write(destination, "orders") == (0, 41)
+        assert f"only the source has the offsets {gap} to 39" in cutover.result()
 
 
 @pytest.mark.long
@@ -118,15 +111,15 @@ def test_fills_the_gap_when_a_follower_misses_the_failback(new_broker, new_clust
     fill(leader, standby)
     mirror.run("--stop")
     assert follower.terminate() == 0
-    gap = lose_file(leader)
+    lose_file(leader)
 
     def stored(broker) -> bytes | None:
         with suppress(FileNotFoundError):
             return b"".join(segment.read_bytes() for segment in broker.segments("orders"))
 
-    back = Mirror(standby, leader, "back").create(code=NEEDS_ATTENTION)
-    assert f"records from offset {gap}" in back.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
-    back.run("--recover", "--truncate")
+    back = Mirror(standby, leader, "back").create()
+    assert "orders: the logs differ" in back.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
+    back.run("--recover")
     until_copied(standby, leader, "orders")
     follower.start()
     until("all records on the follower", lambda: stored(follower) == stored(standby))
@@ -139,7 +132,7 @@ def test_fails_back_when_both_clusters_have_the_gap(pair):
     lose_file(main)
     Mirror(main, standby).create().run("--stop", "--drain")
     tiering.fill(standby, "orders", 5)
-    back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
+    back = Mirror(standby, main, "back").create()
     back.run("--start", "--topics", "orders")
     until_copied(standby, main, "orders")
 
@@ -151,12 +144,12 @@ def test_keeps_later_files_when_the_source_has_deleted_them(pair):
     mirror = Mirror(source, archive).create({"topic.properties.exclude": "retention.ms"})
     fill(source, archive)
     tiering.delete_records(source, "orders", 40)
-    later = [file.read_bytes() for file in archive.segments("orders")[2:]]
-    gap = lose_file(archive)
-    assert f"deleted the offsets {gap} to 39" in mirror.until_failed("orders")
+    lose_file(archive)
+    kept = tiering.consume(archive, "orders")
+    assert kept[-1][0] == 39
     end = tiering.fill(source, "orders", 5)
-    mirror.run("--recover", "--skip")
+    mirror.until_failed("orders")
+    assert tiering.consume(archive, "orders") == kept
+    mirror.run("--recover")
     mirror.until_partition("orders", state="MIRRORING", offset=end)
-    until("the warning", lambda: f"ends at its gap at offset {gap}" in archive.log)
-    kept = sorted(archive.data.glob("*-stray/*.log"))
-    assert [file.read_bytes() for file in kept if int(file.stem) > gap] == later
+    assert any(tiering.value(39) in file.read_bytes() for file in archive.data.glob("*-stray/*.log"))

@@ -5,7 +5,6 @@ import subprocess
 import pytest
 
 from harness import mirroring, settings, tiering
-from harness.checks import metrics
 from harness.mirroring import (
     NEEDS_ATTENTION,
     POLICY_VIOLATION,
@@ -55,7 +54,7 @@ def test_moves_a_cluster_when_the_recipe_runs(pair, tmp_path):
     assert old.bootstrap not in Mirror(old, new).run("--list")
 
 
-def test_truncates_only_with_consent_when_failing_back_twice(pair, tmp_path):
+def test_sets_aside_only_with_consent_when_failing_back_twice(pair, tmp_path):
     main, standby = pair()
     run = shell(tmp_path, main=main, standby=standby)
     *prepare, fail_over = recipe("Disaster recovery", PAGE)
@@ -82,18 +81,16 @@ def test_truncates_only_with_consent_when_failing_back_twice(pair, tmp_path):
         main.start()
         if is_first:
             run(name_standby)
-            assert "topic orders: it exists in this cluster" in run(create, NEEDS_ATTENTION)
-        assert f"lacks the 3 records from offset {fork} on" in run(reverse, NEEDS_ATTENTION)
+            assert "This cluster already has 1 topic: orders" in run(create)
+        assert "orders: the logs differ" in run(reverse, NEEDS_ATTENTION)
         assert write(main, "orders")[0] == POLICY_VIOLATION
         assert bounds(main, "orders") == (0, fork + 3)
         run(consent)
         assert any(lost in batches(file.read_bytes()) for file in main.data.glob("orders-0.*-stray/*.log"))
         run(fail_back)
-        copied = metrics.of(main)[metrics.sample("ottla_mirror_copied_bytes_total", mirror="standby")]
-        assert copied == 2 * tiering.BATCH_BYTES, "only the difference is copied"
         tiering.check(main, "orders", 0, end)
         assert committed(main, "readers", "orders") == (fork + 6, "")
-        run(follow_again)
+        assert "orders: the logs agree" in run(follow_again)
         assert write(standby, "orders")[0] == POLICY_VIOLATION
 
     tiering.fill(main, "orders", 5)

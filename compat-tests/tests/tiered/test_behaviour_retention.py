@@ -143,6 +143,21 @@ def test_keeps_reading_when_copying_is_disabled(tiered, shared_store, unique):
 # ---- deletion from remote storage
 
 
+@pytest.mark.only("ottla", reason="Kafka moves the log start past the remote records")
+def test_keeps_remote_records_when_only_local_ones_are_old(tiered, unique):
+    topic = tiering.create(tiered, unique("paused"), {"retention.ms": HOUR})
+    tiering.fill(tiered, topic, 30)
+    tiering.fill(tiered, topic, 5, timestamp=minutes_ago(45))
+    tiering.until_remote(tiered, topic, 30)
+    tiering.configure(tiered, topic, KEEP_LOCAL | {"remote.log.copy.disable": "true"})
+    tiering.configure(tiered, topic, {"retention.ms": str(30 * 60_000)})
+    tiering.let_tasks_run(tiered, topic)
+    tiering.check(tiered, topic, 0, 35)
+    # Once the remote records have expired, the local ones follow.
+    tiering.configure(tiered, topic, {"retention.ms": "1"})
+    tiering.until_offset(tiered, topic, EARLIEST, 35)
+
+
 @pytest.mark.parametrize(
     "limit", [{"retention.ms": HOUR}, pytest.param({"retention.bytes": TWO_GO}, marks=pytest.mark.long)], ids=str
 )

@@ -184,16 +184,17 @@ def test_keeps_local_segments_until_the_store_is_back(start, proxy, fault):
     tiering.check(broker, "orders", 0, 35)
 
 
-def test_adds_no_segments_while_the_store_is_down(start, bucket, proxy, prefix):
+def test_adds_no_segments_while_the_store_is_down(start, proxy):
     broker = start({TIMEOUT: "1000"})
-    with proxy.faulty(Fault.REFUSE, lambda request: "/orders-" in request.name or "ottla-probe" in request.name):
+    uploads = lambda: [request for request in proxy.requests if "/orders-" in request.name]
+    # The store refuses all writes from the first upload on.
+    with proxy.faulty(Fault.REFUSE, lambda request: request.method != "GET" and bool(uploads())):
         tiering.fill(broker, tiering.create(broker, "orders"), 15)
-        until("a refused probe", lambda: any("ottla-probe" in request.name for request in proxy.requests))
+        until("a failed upload", lambda: uploads() and metric(broker, "remotecopyerrors_total"))
         failed = metric(broker, "remotecopyerrors_total")
         until("another failure", lambda: metric(broker, "remotecopyerrors_total") > failed)
         assert metric(broker, "remotelogmetadatacount") == 1
     tiering.until_remote(broker, "orders", 10)
-    assert not bucket.names(f"{prefix}/ottla-probe")
 
 
 @pytest.mark.long

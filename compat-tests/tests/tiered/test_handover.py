@@ -79,3 +79,20 @@ def test_follower_starts_from_segments_of_other_kind(new_cluster, store, first, 
         orders.check()
         orders.grow()
     orders.check()
+
+
+@pytest.mark.parametrize("has_bucket", [False, True], ids=["plain", "bucket"])
+def test_starts_later_when_the_oldest_segments_of_an_untiered_log_were_deleted(new_cluster, store, has_bucket):
+    """The leader epochs of Kafka's log then begin before its first file, as those of a tiered log do."""
+    node = new_cluster("1", kind="kafka", version=version(KAFKA_OLD)).start().nodes[1]
+    tiering.fill(
+        node, tiering.create(node, "plain", {"remote.storage.enable": None, "local.retention.bytes": None}), 35
+    )
+    assert node.terminate() in (0, 143)
+    for file in (node.data / "plain-0").glob(f"{0:020}.*"):
+        file.unlink()
+    node.overrides |= tiering.properties(store) if has_bucket else {}
+    node.become(TESTED[0], version(TESTED)).configure()
+    tiering.until_served(node.start(), "plain")
+    assert tiering.offset(node, "plain", tiering.EARLIEST) == 10
+    tiering.check(node, "plain", 10, 35)

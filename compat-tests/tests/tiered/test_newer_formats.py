@@ -133,14 +133,12 @@ def test_purges_topic_only_when_no_description_is_newer(node, store):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("topic", "pattern", "end"), [("orders", "orders-*/0/*.rsm-manifest", 30), ("table", "ottla-logs/*/0/*.whole", 5)]
-)
-def test_repairs_lost_log_only_when_no_object_is_newer(node, store, topic, pattern, end):
+def test_repairs_lost_log_only_when_no_object_is_newer(node, store):
+    topic, end = "orders", 30
     assert node.terminate() == 0
     for log in [node.data / f"{topic}-0", *node.data.glob(f"{tiering.METADATA_TOPIC}-*")]:
         shutil.rmtree(log)
-    path = max(tiering.matching(store, pattern))
+    path = max(tiering.matching(store, "orders-*/0/*.rsm-manifest"))
     intact = Path(shutil.copy(path, store.with_name("intact")))
     refusal = make_newer(store, path)
     before = contents(path.parent)

@@ -1,13 +1,12 @@
 """Nodes that start from old or new disks, while the bucket has their later records."""
 
-import json
 import shutil
 import socket
 import subprocess
 
 import pytest
 
-from harness import settings, tiering
+from harness import owners, settings, tiering
 from harness.clients import rdkafka
 from harness.disks import bit_rot
 from harness.disks.client import error_in
@@ -19,6 +18,7 @@ from harness.tiering import LATEST
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.markers import UNVERIFIED
+from harness.wire.raw import build_batch
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka repairs nothing from the bucket")
 
@@ -38,8 +38,8 @@ def node(new_broker, store):
 def start(new_cluster, store):
     """Starts a cluster with a separate controller, and this number of brokers."""
 
-    def started(brokers: int):
-        cluster = new_cluster(f"1+{brokers}", overrides=tiering.properties(store) | BACKUPS)
+    def started(brokers: int, more: dict[str, str] | None = None):
+        cluster = new_cluster(f"1+{brokers}", overrides=tiering.properties(store) | BACKUPS | (more or {}))
         for one in cluster.brokers:
             one.overrides |= with_metrics()
             one.configure()
@@ -67,18 +67,6 @@ def check_waits(leader, topic: str) -> None:
     assert not is_served()
 
 
-@pytest.mark.long
-def test_waits_when_disk_is_old_and_store_is_down(node, store):
-    copy_disk(node)
-    tiering.fill(node, "orders", 30)
-    tiering.until_remote(node, "orders", 60)
-    put_old_disk_back(node)
-    with tiering.outage(store):
-        check_waits(node.start(), "orders")
-    assert tiering.fill(node, "orders", 5) == 65
-    tiering.check(node, "orders", 0, 65)
-
-
 def test_waits_when_disk_is_new_and_store_is_not_mounted(start, store):
     [broker] = start(1).brokers
     tiering.offloaded(broker, "orders", replicas=[[broker.number]])
@@ -93,23 +81,26 @@ def test_waits_when_disk_is_new_and_store_is_not_mounted(start, store):
     tiering.check(broker, "orders", 0, 35)
 
 
-def go_back_before_tiering(node) -> None:
+def go_back_before_tiering(node, policy: str = "delete") -> None:
     """Stops the node. Its disk has the offsets 0 to 4 of the untiered `late`, and remote storage has 0 to 29."""
     for topic in ("late", "local"):
         tiering.fill(node, tiering.create(node, topic, {"remote.storage.enable": None}), 5)
+    tiering.configure(node, "late", {"cleanup.policy": policy})
     copy_disk(node)
+    tiering.configure(node, "late", {"cleanup.policy": "delete"})
     tiering.configure(node, "late", TIERED)
     tiering.fill(node, "late", 30)
     tiering.until_remote(node, "late", 30)
     put_old_disk_back(node)
 
 
-def test_continues_when_disk_is_from_before_the_tiering(node):
-    go_back_before_tiering(node)
+@pytest.mark.parametrize("policy", ["delete", pytest.param("compact", marks=pytest.mark.long)])
+def test_continues_when_disk_is_from_before_the_tiering(node, policy):
+    go_back_before_tiering(node, policy)
     check_waits(node.start(), "late")
     assert bit_rot.lines(node, "WARN", "Set remote.storage.enable=true on the topic")
     assert tiering.fill(node, "local", 5) == 10
-    tiering.configure(node, "late", TIERED)
+    tiering.configure(node, "late", {"cleanup.policy": "delete"} | TIERED)
     assert tiering.fill(node, "late", 5) == 35
     tiering.check(node, "late", 0, 35)
 
@@ -192,60 +183,73 @@ def test_holds_deletions_when_old_metadata_log_has_grown(start, store):
     tiering.create(broker, "orders", {"retention.bytes": str(tiering.SEGMENT_BYTES)}, replicas=[[broker.number]])
     tiering.offloaded(broker, "witness", replicas=[[broker.number]])
     copy_disk(controller)
+    before = owners.configs_version(store)
     tiering.configure(broker, "orders", {"retention.bytes": "-1"})
     tiering.fill(broker, "orders", 35)
     tiering.until_remote(broker, "orders", 30)
-    sequence = lambda: json.loads((store / f"ottla-owner/heartbeat-1-{broker.number}").read_text())["sequence"]
-    before = sequence()
-    until("a new heartbeat", lambda: sequence() > before + 1)
+    until("a new version of the configs", lambda: owners.configs_version(store) > before)
     broker.kill()
     shutil.rmtree(broker.data)
     put_old_disk_back(controller)
     # Each startup adds records to the log.
     for _ in range(10):
         controller.start().terminate()
-    cluster.start()
+    # The configs also change before any broker can compare them with the bucket.
+    with tiering.outage(store):
+        cluster.start()
+        for size in range(3):
+            tiering.configure(broker, "witness", {"max.message.bytes": str(5000 + size)})
     is_held = lambda: metric(broker, "ottla_remote_deletions_suspended")
     until("a decision", lambda: is_held() or 0 not in tiering.segments(store, "orders"))
     tiering.until_served(broker, "orders")
     tiering.check(broker, "orders", 0, 30)
 
 
-def test_restores_compacted_log_when_disk_is_old(node):
-    """The backup starts within a batch, and ends with an aborted transaction."""
-    history = tiering.History(node, rdkafka.create_topic(node.bootstrap, "state"))
-    tiering.configure(node, "state", COMPACT)
-    history.fill(5, key=b"key")
+@pytest.mark.long
+def test_keeps_the_backup_of_a_compacted_log_when_disk_is_old(node, store):
+    """The new records have the same offsets and leader epochs as the lost ones."""
+    tiering.fill(node, rdkafka.create_topic(node.bootstrap, "state", config=COMPACT), 5, key=b"key")
     copy_disk(node)
-    tiering.configure(node, "state", {"cleanup.policy": "delete"})
-    history.fill(10)
-    history.write(1)
-    history.end(1, commit=False)
-    tiering.delete_records(node, "state", 7)
-    tiering.configure(node, "state", COMPACT)
+    tiering.fill(node, "state", 5, key=b"key")
     until_compacted_backed_up(node)
     put_old_disk_back(node)
-    assert tiering.fill(node.start(), "state", 5, key=b"key") == 26
+    with tiering.outage(store):
+        assert tiering.fill(node.start(), "state", 10, key=b"key", size=10) == 15
+    until_compacted_backed_up(node)
+    lose(node)
+    restore(node, "--test", "--with-deleted")
+    tiering.check(node.start(), "state", 0, 10)
     node.kill()
-    tiering.until_served(node.start(), "state")
-    assert tiering.consume(node, "state") == [(at, tiering.value(at)) for at in (*range(7, 15), *range(21, 26))]
-    assert len(bit_rot.lines(node, "WARN", "state-0 was behind the bucket")) == 1
+    shutil.rmtree(node.data)
+    restore(node)
+    expected = [(at, tiering.value(at, tiering.VALUE_BYTES if at < 5 else 10)) for at in range(15)]
+    assert tiering.consume(node.start(), "state") == expected
 
 
 @pytest.mark.long
-def test_restores_compacted_log_when_all_replicas_are_new(start):
-    cluster = start(2)
+def test_stores_retry_once_and_ends_transactions_when_a_compacted_log_is_lost(start, store):
+    """The backup has neither producers nor markers, so it must not become part of a replicated log."""
+    cluster = start(2, UNVERIFIED | {"min.insync.replicas": "1"})
     first, second = cluster.brokers
-    config = COMPACT | {"unclean.leader.election.enable": "true"}
-    assert tiering.try_create(first, "state", config, [[first.number, second.number]])["ErrorCode"] == 0
-    tiering.fill(first, "state", 100, size=100_000, key=b"key")
-    until_compacted_backed_up(first)
-    lose(first, second)
-    cluster.start()
-    for leader, follower in ((first, second), (second, first)):
-        view.until_whole(cluster, "state", 1)
-        rearrange(cluster, "state", {0: [leader.number, follower.number]})
-        tiering.check(leader, "state", 0, 100, size=100_000)
+    assert tiering.try_create(first, "state", {}, [[first.number, second.number]])["ErrorCode"] == 0
+    history = tiering.History(first, "state")
+    history.fill(5)
+    history.write(1)
+    second.terminate()
+    history.end(1, commit=True)
+    batch = build_batch([b"retried"], key=b"key", producer_id=7, epoch=0, sequence=0)
+    assert tiering.append(first, "state", batch)["ErrorCode"] == 0
+    tiering.configure(first, "state", COMPACT | {"unclean.leader.election.enable": "true"})
+    until("the backup", lambda: list(store.glob("ottla-logs/*/0/*.12.0.whole")))
+    first.kill()
+    shutil.rmtree(first.data / "state-0")
+    tiering.until_served(first.start(), "state")
+    assert tiering.append(first, "state", batch)["ErrorCode"] == 0
+    second.start()
+    view.until_whole(cluster, "state", 1)
+    rearrange(cluster, "state", {0: [second.number, first.number]})
+    end = tiering.fill(second, "state", 1, key=b"other")
+    assert tiering.consume(second, "state") == [(0, b"retried"), (end - 1, tiering.value(end - 1))]
 
 
 @pytest.mark.long

@@ -8,11 +8,22 @@ import signal
 import pytest
 
 from harness import tiering
+from harness.clients import rdkafka
 from harness.disks import bit_rot
 from harness.disks.client import error_in
 from harness.nodes import view
-from harness.owners import claim, raise_retention, start_with_old_metadata
-from harness.restores import BACKUPS, lose, metric, refusal, restore, until_backed_up, with_metrics
+from harness.owners import claim, configs_version, raise_retention, start_with_old_metadata
+from harness.paths import exchange
+from harness.restores import (
+    BACKUPS,
+    lose,
+    metric,
+    refusal,
+    restore,
+    until_backed_up,
+    until_compacted_backed_up,
+    with_metrics,
+)
 from harness.waiting import until
 from harness.wire.connection import Connection
 
@@ -151,6 +162,29 @@ def test_claims_no_store_that_lacks_the_segments(live, tmp_path):
     assert not contents(tmp_path / "wrong")
 
 
+def test_claims_no_empty_directory_when_it_has_only_backups(make, store):
+    """An empty directory replaces the store, as when it is unmounted, or moved away and created again by a write."""
+    broker = make().start()
+    topic = rdkafka.create_topic(broker.bootstrap, "state", config={"cleanup.policy": "compact"})
+    tiering.fill(broker, topic, 5, key=b"key")
+    until_compacted_backed_up(broker)
+    until("the evidence of the claim", lambda: configs_version(store))
+    other = store.with_name("other")
+    other.mkdir()
+    exchange(store, other)
+    until_warning(broker, "the bucket has no owner, but this cluster has used a bucket before")
+    tiering.fill(broker, topic, 5, key=b"key")
+    broker.terminate()
+    broker.start()
+    until("the refusal after a restart", lambda: metric(broker, "ottla_remote_not_owner"))
+    assert not claims(store) and not (store / "ottla-logs").exists()
+
+    exchange(store, other)
+    until_compacted_backed_up(broker)
+    lose(broker)
+    assert "state-0: offsets 0 to 9" in restore(broker, "--dry-run")
+
+
 def test_keeps_local_segments_when_stores_differ(new_cluster, store):
     cluster = new_cluster("3", overrides=tiering.properties(store, 3))
     first, *others = cluster.brokers
@@ -158,7 +192,10 @@ def test_keeps_local_segments_when_stores_differ(new_cluster, store):
         one.overrides |= tiering.properties(store / str(one.number), 3)
         one.configure()
     cluster.start()
-    tiering.offloaded(first, "orders", replicas=[[1, 2, 3]])
+    tiering.fill(first, tiering.create(first, "orders", replicas=[[1, 2, 3]]), 35)
+    # If another broker was the first to claim its store, this one claims none by itself.
+    until("the claim", lambda: claim(first).returncode == 0)
+    tiering.until_remote(first, "orders", 30)
     for one in others:
         until_warning(one, "orders-0 keeps its uploaded segments", "see the same ottla.remote.storage.url")
         assert int(one.segments("orders")[0].stem) == 0

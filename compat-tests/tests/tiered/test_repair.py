@@ -6,7 +6,6 @@ import pytest
 
 from harness import tiering
 from harness.checks import metrics
-from harness.clients.rdkafka import create_topic
 from harness.disks import bit_rot
 from harness.ports import free_port
 from harness.tiering import EARLIEST, LAST_TIERED, LATEST, METADATA_TOPIC
@@ -141,7 +140,7 @@ def test_serves_lost_first_segment_when_log_is_ahead(start):
 
 @pytest.mark.long
 @pytest.mark.parametrize("local_bytes", ["-2", "1"], ids=["local", "offloaded"])
-def test_keeps_copies_when_a_later_lost_segment_has_none(start, local_bytes):
+def test_needs_consent_when_a_lost_segment_was_not_uploaded(start, local_bytes):
     """The marker of an aborted transaction is lost. Its producer commits another transaction in the remaining log."""
     broker = start()
     history = tiering.History(broker, tiering.create(broker, "orders", {"local.retention.bytes": local_bytes}))
@@ -161,6 +160,13 @@ def test_keeps_copies_when_a_later_lost_segment_has_none(start, local_bytes):
     for base in files.keys() & {0, 10}:
         files.pop(base).unlink()
     history.written = [at for at in history.written if not 10 <= at < min(files)]
+    broker.start()
+    until("the refusal", lambda: bit_rot.lines(broker, "WARN", "orders-0 serves no client", "were not uploaded"))
+    assert tiering.offset(broker, "orders", LATEST) is None
+    assert {int(file.stem) for file in broker.segments("orders")} == files.keys()
+    tiering.configure(broker, "orders", {"unclean.leader.election.enable": "true"})
+    tiering.until_served(broker, "orders")
+    broker.kill()
     for _ in range(2):
         tiering.until_served(broker.start(), "orders")
         assert tiering.offset(broker, "orders", EARLIEST) == 0
@@ -215,34 +221,54 @@ def test_serves_nothing_when_last_segment_is_corrupt(start, store, suffix):
 
 
 @pytest.mark.long
-def test_leads_without_store_when_topic_is_new_or_allows_it(start, store):
+def test_keeps_records_deleted_when_log_starts_within_a_lost_segment(start, store):
     broker = start()
-    tiering.offloaded(broker, "orders")
-    tiering.create(broker, "empty")
-    broker.terminate()
-    with tiering.outage(store):
-        tiering.create(broker.start(), "new")
-        until("the remedy", lambda: bit_rot.lines(broker, "WARN", "serves no client", "unclean.leader.election.enable"))
-        for topic in ("orders", "empty"):
-            tiering.configure(broker, topic, {"unclean.leader.election.enable": "true"})
-        assert [tiering.fill(broker, topic, 5) for topic in ("orders", "empty", "new")] == [40, 5, 5]
+    topic = tiering.offloaded(broker, "orders")
+    tiering.delete_records(broker, topic, 15)
+    until("the stored log start", lambda: tiering.matching(store, "orders-*/0/*.log-start"))
+    tiering.until_segments(store, topic, [10, 20])
+    lose(broker, topic)
+    tiering.until_served(broker.start(), topic)
+    assert tiering.offset(broker, topic, EARLIEST) == 15
+    check_continues(broker, topic, 15, 30)
+    tiering.delete_records(broker, topic, 20)
+    until("its deletion", lambda: not tiering.matching(store, "orders-*/0/*.log-start"))
 
 
 @pytest.mark.long
-def test_waits_for_store_when_killed_with_an_intact_log(start, store):
-    """The node cannot know that its log is intact. Only tiered topics wait, and only as long as the outage lasts."""
+def test_recognizes_retry_of_an_uploaded_batch_when_log_is_lost(start):
+    """The producer has five requests in flight. Only the first one has reached the bucket."""
     broker = start()
-    topic = tiering.offloaded(broker, "orders")
-    create_topic(broker.bootstrap, "local")
-    broker.kill()
-    with tiering.outage(store):
-        broker.start()
-        until("a warning", lambda: bit_rot.lines(broker, "WARN", "orders-0 serves no client"))
-        assert tiering.append(broker, topic, build_batch([b"early"]))["ErrorCode"] == NOT_LEADER_OR_FOLLOWER
-        assert tiering.fill(broker, "local", 5) == 5
-    tiering.until_served(broker, topic)
-    assert tiering.fill(broker, topic, 5) == 40
-    tiering.check(broker, topic, 0, 40)
+    topic = tiering.create(broker, "orders", {"remote.log.copy.disable": "true", "local.retention.bytes": "-2"})
+    send = lambda at, values: tiering.append(broker, topic, build_batch(values, producer_id=7, epoch=0, sequence=at))
+    batches = {at: [tiering.value(one) for one in range(at, at + 5)] for at in (0, 5)}
+    batches |= {at: [tiering.value(at)] for at in range(10, 14)}
+    assert [send(*batch)["BaseOffset"] for batch in batches.items()] == list(batches)
+    tiering.configure(broker, topic, {"remote.log.copy.disable": "false", "local.retention.bytes": "1"})
+    tiering.until_remote(broker, topic, 10)
+    lose(broker, topic)
+    tiering.until_served(broker.start(), topic)
+    del batches[0]
+    assert [send(*batch)["BaseOffset"] for batch in batches.items()] == list(batches)
+    tiering.check(broker, topic, 0, 14)
+
+
+@pytest.mark.long
+def test_serves_a_lost_middle_segment_when_the_earlier_files_are_removed_too(start):
+    """This is the manual's alternative to a salvage."""
+    broker = start()
+    topic = tiering.create(broker, "orders", {"local.retention.bytes": "-2"})
+    tiering.fill(broker, topic, 35)
+    tiering.until_offset(broker, topic, LAST_TIERED, 29)
+    broker.terminate()
+    first, second, *_ = broker.segments(topic)
+    second.unlink()
+    broker.start()
+    until("the closed log", lambda: "orders-0 has lost records" in broker.log)
+    broker.terminate()
+    first.unlink()
+    tiering.until_served(broker.start(), topic)
+    tiering.check(broker, topic, 0, 35)
 
 
 # ---- the scrub

@@ -100,7 +100,7 @@ def test_restores_configs_acls_and_users(node):
     acls.protect(node)
     lose(node)
 
-    assert f"{len(acls.KINDS)} ACLs, 1 users" in restore(node)
+    assert f"{len(acls.KINDS)} ACLs, 1 users" in restore(node, "--security-reviewed")
     node.start()
     assert view.config_by(node, view.TOPIC_CONFIGS, "orders", "max.message.bytes") == "4321"
     assert view.config_by(node, view.TOPIC_CONFIGS, "orders", "min.insync.replicas") == "2"
@@ -237,6 +237,8 @@ def test_refuses_when_a_restore_could_do_harm(node, store):
     node.properties["controller.quorum.voters"] += ",2@127.0.0.1:1"
     node.write_config()
     assert "only voter" in refusal(node)
+    node.terminate()
+    assert "orders-0: offsets 0 to 29" in restore(node, "--dry-run", "--from", backup.name)
 
 
 @pytest.mark.long

@@ -15,6 +15,8 @@ from harness.nodes import compaction, view
 from harness.nodes.broker import Broker
 from harness.nodes.mixed import rearrange
 from harness.restores import BACKUPS, metric, refusal, restore, until_compacted_backed_up, with_metrics
+from harness.stores import s3
+from harness.stores.proxy import Fault
 from harness.tiering import EARLIEST, LAST_TIERED, LATEST
 from harness.waiting import until
 from harness.wire import requests
@@ -167,9 +169,11 @@ def test_keeps_the_backup_when_the_only_replica_is_lost(node):
     node.terminate()
     shutil.rmtree(node.data / "state-0")
     add(node.start(), "state", 5)
+    tiering.check(node, "state", 0, 5)
+    assert bit_rot.lines(node, "WARN", "state-0 has lost records that may be in its backup")
     lose(node)
-    restore(node)
-    tiering.check(node.start(), "state", 0, 15)
+    restore(node, "--test", "--with-deleted")
+    tiering.check(node.start(), "state", 0, 10)
 
 
 @pytest.mark.long
@@ -187,6 +191,30 @@ def test_keeps_the_copy_when_a_leader_has_lost_old_files(node, store):
     until("a fourth copy", lambda: add(node, topic, 1, size=100) or 3 in series(store), 300)
     until("the deletion of the second copy", lambda: 1 not in series(store))
     assert 0 in series(store)
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("s3")
+def test_keeps_key_deleted_when_the_first_backup_is_slow(new_broker, proxy, unique):
+    store = s3.properties(proxy.endpoint, unique("cluster")) | {"ottla.remote.request.timeout.ms": "600000"}
+    node = new_broker(tiering.QUICK | store | BACKUPS | compaction.BUSY | with_metrics()).start()
+    config = {"segment.bytes": "1048576", "delete.retention.ms": "0", "min.cleanable.dirty.ratio": "0"}
+    topic = rdkafka.create_topic(node.bootstrap, "state", config=config)
+    large = lambda keys: [{"key": f"large {key}", "value": bytes(600_000)} for key in keys]
+    rdkafka.produce(node.bootstrap, topic, [{"key": "gone", "value": "old"}, *large(range(10))])
+    with proxy.faulty(Fault.HANG, lambda request: request.method == "PUT" and "/ottla-logs/" in request.name) as hung:
+        tiering.configure(node, topic, COMPACT)
+        until("the first chunk, which has the value", lambda: hung)
+        rdkafka.produce(node.bootstrap, topic, [{"key": "gone", "value": None}])
+        # One cleaning removes the value, and the next one would remove the tombstone.
+        for _ in range(3):
+            cleanings = node.log.count("compacted a log")
+            rdkafka.produce(node.bootstrap, topic, large([0, 0]))
+            until("a cleaning", lambda before=cleanings: node.log.count("compacted a log") > before)
+    until_compacted_backed_up(node)
+    restores.lose(node)
+    restore(node)
+    assert b"gone" not in table(compaction.start(node, topic), topic)
 
 
 @pytest.mark.long

@@ -133,7 +133,7 @@ def test_refuses_when_another_broker_guarded_more(new_broker, store):
 
 
 @pytest.mark.long
-def test_stops_open_node_when_its_format_could_not_compare(new_broker, store):
+def test_stops_further_node_when_it_is_more_open(new_broker, store):
     node = new_broker(tiering.properties(store) | BACKUPS | acls.PROPERTIES | with_metrics()).start()
     tiering.offloaded(node, "input")
     unreachable = tiering.QUICK | s3.properties(f"http://127.0.0.1:{free_port()}", "cluster")
@@ -142,7 +142,7 @@ def test_stops_open_node_when_its_format_could_not_compare(new_broker, store):
     wipe(further.start())
     until_backed_up(node)
     lose(node)
-    restore(node)
+    restore(node, "--security-reviewed")
     node.start()
 
     with pytest.raises(AssertionError, match="authorizer.class.name is not set"):
@@ -180,19 +180,31 @@ def test_skips_nothing_when_group_began_during_an_outage(new_broker, proxy, uniq
     until("the end of the choice", lambda: position(node, "new") < 0)
 
 
-def test_raises_restored_position_when_log_start_passes_it(new_broker, store):
-    node = new_broker(tiering.properties(store) | BACKUPS | with_metrics()).start()
+def test_returns_the_same_offsets_without_a_leader(new_broker, store):
+    """The restore fixes all offsets, so they depend neither on the form of the request nor on the partition."""
+    common = tiering.properties(store) | BACKUPS
+    node = new_broker(common | with_metrics()).start()
     tiering.offloaded(node, "input")
     rdkafka.commit(node.bootstrap, "app", TopicPartition("input", 0, 3))
-    until_backed_up(node)
-    lose(node)
-    restore(node, "--offsets", "newest")
-    assert position(node.start(), "app") == 3
-
     tiering.delete_records(node, "input", 10)
-    assert position(node, "app") == 10 and position(node, "new") < 0
-    rdkafka.commit(node.bootstrap, "app", TopicPartition("input", 0, 3))
-    assert position(node, "app") == 3
+    lose(node)
+    restore(node, "--offsets", "newest", choice=())
+    assert [position(node.start(), "app"), position(node, "unknown")] == [10, 10]
+
+    further = further_broker(new_broker, node, common).start()
+    tiering.create(further, "offline", {"remote.storage.enable": None}, [[2]])
+    further.terminate()
+    until("no leader", lambda: view.partitions_by(node, "offline")[0].leader < 0)
+    tiering.delete_records(node, "input", 20)
+    with Connection(node) as connection:
+
+        def offsets(topics: list[dict] | None) -> list[int]:
+            answer = connection.ask("OffsetFetch", 5, {"GroupId": "app", "Topics": topics})
+            assert answer["ErrorCode"] == 0, answer
+            return [one["CommittedOffset"] for topic in answer["Topics"] for one in topic["Partitions"]]
+
+        assert offsets([{"Name": name, "PartitionIndexes": [0]} for name in ("input", "offline")]) == [10, 0]
+        assert offsets(None) == [10]
 
 
 @pytest.mark.long

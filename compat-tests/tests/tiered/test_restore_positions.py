@@ -322,6 +322,17 @@ def test_spares_compacted_topic_until_the_grace_is_over(node):
     tiering.until_offset(node, topic, tiering.EARLIEST, 5)
 
 
+def test_expires_compacted_topic_when_the_store_is_down(new_broker, store):
+    node = new_broker(tiering.properties(store) | BACKUPS | with_metrics() | {GRACE: "3600000"}).start()
+    topic = rdkafka.create_topic(node.bootstrap, "windows", config={"cleanup.policy": "compact,delete"})
+    tiering.fill(node, topic, 5, key=b"key")
+    until_compacted_backed_up(node)
+    node.terminate()
+    with tiering.outage(store):
+        tiering.configure(node.start(), topic, {"retention.ms": "1"})
+        tiering.until_offset(node, topic, tiering.EARLIEST, 5)
+
+
 @pytest.mark.long
 def test_finds_source_offsets_by_the_configs_of_connect(node):
     keys = {"settings": b"connector-files", "progress": b'["files",{"name":"a"}]', "alike": b'["ann",{"id":1}]'}

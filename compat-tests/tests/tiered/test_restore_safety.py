@@ -2,12 +2,12 @@
 
 import json
 import shutil
-import subprocess
+from collections import Counter
 from urllib.parse import parse_qs
 
 import pytest
 
-from harness import settings, tiering
+from harness import tiering
 from harness.clients import rdkafka
 from harness.nodes import acls, certificates, sasl, view
 from harness.nodes.broker import Broker
@@ -249,32 +249,35 @@ def test_goes_on_when_a_description_is_too_large(node, store):
     tiering.until_remote(node, "orders", 40)
 
 
-def test_refuses_further_node_when_it_is_more_open(node, new_broker, store):
+def test_needs_a_review_when_access_was_restricted(node):
     tiering.offloaded(edit(node, acls.PROPERTIES).start(), "orders")
     lose(node)
-    voters = {"controller.quorum.voters": node.properties["controller.quorum.voters"]}
-    further = new_broker(tiering.properties(store) | voters | {"node.id": "2", "process.roles": "broker"})
-    edit(further, {"listeners": further.properties["advertised.listeners"]})
+    for options in [("--test", "--accept-settings"), ()]:
+        problem = refusal(node, *options)
+        assert "--security-reviewed" in problem and not node.data.exists()
+    summary = restore(node, "--dry-run")
+    for words in ("passwords", "only controllers", "settings that were changed after 2", "revoked after 2"):
+        assert words in problem and words in summary
+    assert "Unchecked: passwords" in restore(node, "--test", "--security-reviewed")
 
-    def formatted(*options: str) -> subprocess.CompletedProcess:
-        shutil.rmtree(further.data, ignore_errors=True)
-        return further.storage("format", "-c", str(further.config), "-t", node.cluster_id, *options)
 
-    assert formatted().returncode == 0
-    restore(node)
-    assert formatted("--accept-settings").returncode == 0
-    by_hand = formatted()
-    command, variables = [*further.binary, "--auto-format", further.config], {"CLUSTER_ID": node.cluster_id}
-    at_start = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=settings.PATIENCE)
-    for done in (by_hand, at_start):
-        assert done.returncode and "authorizer.class.name is not set" in done.stdout + done.stderr, done
-    assert not (further.data / "meta.properties").exists()
-    edit(further, acls.PROPERTIES)
-    assert formatted().returncode == 0
+@pytest.mark.long
+@pytest.mark.xdist_group("s3")
+def test_restores_when_the_store_throttles(new_broker, proxy, unique):
+    node = new_broker(tiering.QUICK | s3.properties(proxy.endpoint, unique("cluster")) | BACKUPS | with_metrics())
+    tiering.offloaded(node.start(), "orders")
+    lose(node)
+    refused = Counter()
 
-    unreachable = s3.properties(f"http://127.0.0.1:{free_port()}", "cluster")
-    edit(further, unreachable)
-    assert formatted().returncode == 0
+    def is_throttled(request) -> bool:
+        """Refuses one request more often than a broker would retry it."""
+        refused[request.name] += request.name.endswith("claim-1")
+        return 0 < refused[request.name] <= 7
+
+    with proxy.faulty(Fault.THROTTLE, is_throttled):
+        done = node.storage("restore", "-c", str(node.config))
+    assert done.returncode == 0 and "warning: " in done.stderr and "503 Service Unavailable" in done.stderr, done
+    tiering.check(node.start(), "orders", 0, 30)
 
 
 def test_refuses_when_users_or_trust_stores_are_new(node, tmp_path):

@@ -35,12 +35,21 @@ def table(text: str) -> str:
     return "\n".join([" ".join(head).strip(), *sorted(" ".join(row).strip() for row in rows)])
 
 
+def counted_from_zero(broker, text: str) -> str:
+    """Rewrites the producer ids of the first block as Kafka would have issued them."""
+    with Connection(broker) as connection:
+        first = min(state["ProducerId"] for state in connection.ask("ListTransactions", 0, {})["TransactionStates"])
+    return re.sub(r"\d{13,}", lambda it: str(number) if 0 <= (number := int(it[0]) - first) < 1000 else it[0], text)
+
+
 def records(broker, tools) -> list[str]:
     """Returns the records of each transactional id in `__transaction_state`, without times."""
     files = ",".join(map(str, broker.segments("__transaction_state")))
     dumped = tools.run(DUMP, "--files", files, "--transaction-log-decoder").ok().out
     found = []
-    for key, payload in re.findall(r"key: (\{.*\}) payload: (\{.*\})$", dumped, re.MULTILINE):
+    for key, payload in re.findall(
+        r"key: (\{.*\}) payload: (\{.*\})$", counted_from_zero(broker, dumped), re.MULTILINE
+    ):
         value = json.loads(payload)
         for topic in value["data"]["transactionPartitions"] or []:
             topic["partitionIds"].sort()
@@ -55,7 +64,7 @@ def test_prints_transactions_as_kafka_does(new_broker, tools):
     transcript = Transcript(SimpleNamespace(cluster_id=broker.cluster_id, nodes={}, bootstrap=broker.bootstrap), tools)
 
     def tool(*arguments: str) -> str:
-        return transcript.step(TRANSACTIONS, *arguments, hide=table)
+        return transcript.step(TRANSACTIONS, *arguments, hide=lambda text: table(counted_from_zero(broker, text)))
 
     def until_complete(count: int) -> None:
         """Waits for the markers, which the coordinator writes after its response."""

@@ -79,6 +79,8 @@ pub enum TokenSource {
     File(String),
     /// An identity provider issues tokens in exchange for client credentials.
     Provider(Box<TokenProvider>),
+    /// The process signs a token for Amazon MSK with its AWS credentials.
+    MskIam,
 }
 
 /// Value of a claim in an unsigned token.

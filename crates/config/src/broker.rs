@@ -66,6 +66,8 @@ fields! {
         console: ConsoleConfig = { ConsoleConfig::read(from) };
         /// `ottla.schema.registry.*`.
         schema_registry: SchemaRegistryConfig = { SchemaRegistryConfig::read(from) };
+        mirror_token_urls: Vec<String> = "ottla.mirror.allowed.token.urls";
+        mirror_iam_domains: Vec<String> = "ottla.mirror.allowed.iam.domains";
         /// Tiered storage.
         remote: RemoteConfig = { RemoteConfig::read(from) };
         /// `socket.*`, timeouts and memory for requests.

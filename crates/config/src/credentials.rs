@@ -1,11 +1,12 @@
 //! The SASL credentials with which this node, or a command line tool, authenticates to other nodes.
 
 use crate::{
-    bearer::BearerCredentials,
+    bearer::{BearerCredentials, LOGIN_HANDLER},
     jaas::{JAAS, LoginModule, Secret, parse_module},
     kerberos::KerberosLogin,
     lookup::Lookup,
     mechanism::{SaslMechanism, known_names},
+    msk,
     rule::RuleViolation,
 };
 
@@ -56,6 +57,12 @@ impl SaslCredentials {
     /// # Errors
     /// A message that names the unusable setting and says how to fix it.
     pub fn of_client(get: Lookup<'_>) -> Result<Self, String> {
+        if let Some(iam) = msk::credentials(get)? {
+            return Ok(Self::Bearer(iam));
+        }
+        // Vendors still name the package that the handler had before Kafka 3.4.
+        let moved = |class: String| class.replace(".oauthbearer.secured.", ".oauthbearer.");
+        let get: Lookup<'_> = &|key| if key == LOGIN_HANDLER { get(key).map(moved) } else { get(key) };
         let name = get("sasl.mechanism").unwrap_or("GSSAPI".into());
         let mechanism = SaslMechanism::named(&name).ok_or_else(|| {
             let known = known_names();

@@ -87,6 +87,13 @@ fn accepts_unsigned_tokens(config: &BrokerConfig, listener: &str) -> bool {
     mechanisms.filter_map(|mechanism| mechanism.bearer.as_ref()).any(|bearer| bearer.keys.is_none())
 }
 
+/// True if a node with these guards has an authorizer, or a listener that authenticates its clients.
+pub fn restrict_access(guards: &Values) -> bool {
+    guards
+        .iter()
+        .any(|(key, value)| value == "true" && (key == AUTHORIZER || key.starts_with(AUTHENTICATION)))
+}
+
 /// Returns one sentence for each way in which the `new` guards are weaker than those of the `lost` cluster.
 pub fn weakened(lost: &Values, new: &Values) -> Vec<String> {
     let mut weaknesses = weaker_authorizer(lost, new);

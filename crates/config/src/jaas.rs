@@ -47,7 +47,7 @@ pub type LoginContexts = BTreeMap<String, Vec<LoginModule>>;
 ///
 /// # Errors
 /// Kafka's message.
-pub(crate) fn parse_module(text: &str) -> Result<LoginModule, String> {
+pub fn parse_module(text: &str) -> Result<LoginModule, String> {
     let mut tokens = Tokens::new(text, "=;");
     let mut modules = Vec::new();
     while let Some(first) = tokens.next() {

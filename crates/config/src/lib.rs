@@ -20,6 +20,8 @@ mod balance;
 mod bearer;
 mod broker;
 mod cleaner;
+mod client;
+mod client_keys;
 mod client_metrics;
 mod console;
 mod controller;
@@ -46,6 +48,7 @@ mod mechanism;
 mod memory;
 mod memory_limit;
 pub mod mirror;
+mod msk;
 mod origin;
 pub mod outdated;
 mod overrides;
@@ -86,6 +89,8 @@ pub use broker::{
     Voter,
 };
 pub use cleaner::CleanerConfig;
+pub use client::ClientSecurity;
+pub use client_keys::{CLIENT_KEYS, ClientKeyKind};
 pub use client_metrics::{ClientCondition, ClientProperty, Subscription};
 pub use console::{ConsoleConfig, ExternalRegistry};
 pub use controller::{ControllerConfig, DelegationTokenConfig};
@@ -99,7 +104,7 @@ pub use error::{ConfigError, ConfigErrors};
 pub use groups::{
     BoundedDefault, ConsumerGroupLimits, GroupLimits, ModernGroupLimits, ShareGroupLimits, StreamsGroupLimits,
 };
-pub use jaas::{LoginContexts, LoginModule, Secret, parse_file as parse_login_file};
+pub use jaas::{LoginContexts, LoginModule, Secret, parse_file as parse_login_file, parse_module};
 pub use jvm::JvmProperties;
 pub use kerberos::{KerberosIdentity, KerberosLogin, KerberosServerConfig};
 pub use key::{ConfigType, DefaultValue, Importance, Key, Range, Scope, Status, UpdateMode};
@@ -113,6 +118,7 @@ pub use memory::{
     ClientStateMemory, MemoryBudget, MemoryPool, StateAdmission, StateCreator, StateKind, StateReservation,
 };
 pub use memory_limit::{MemoryLimit, MemoryOrigin};
+pub use msk::AwsIdentity;
 pub use origin::Origin;
 pub use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
 pub use overrides::{BrokerResource, Overrides};

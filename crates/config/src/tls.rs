@@ -31,6 +31,9 @@ pub fn client_tls_config<'a>(get: &dyn Fn(&str) -> Option<&'a str>) -> TlsConfig
         // An empty value turns the check off.
         checks_host_names: get("ssl.endpoint.identification.algorithm")
             .is_none_or(|name| !name.trim().is_empty()),
+        // Kafka restricts only what the next certificate of a listener may be.
+        allow_dn_changes: true,
+        allow_san_changes: true,
         ..TlsConfig::default()
     }
 }

@@ -120,6 +120,8 @@ fields! {
         /// True if tiering is disabled and `remote.log.delete.on.disable` allows deleting the remote records.
         deletes_remote_on_disable: bool = { !from.wants_tiering() && from.get::<bool>("remote.log.delete.on.disable") };
         file_delete_delay_ms: i64 = "file.delete.delay.ms";
+        /// True if the topic enables tiering, even if this broker has no object store.
+        wants_tiering: bool = "remote.storage.enable";
         /// Number of appended records after which the log is synced. `i64::MAX` leaves syncing to the kernel.
         flush_messages: i64 = "flush.messages";
         /// Maximum time before an appended record is synced. `i64::MAX` leaves syncing to the kernel.
@@ -165,6 +167,13 @@ impl TopicConfig {
     /// True if this is a mirror topic, whose next offsets are still assigned by the source cluster.
     pub fn is_mirror_topic(&self) -> bool {
         self.mirror.as_ref().is_some_and(|mirror| mirror.state.follows_source())
+    }
+
+    /// True if records expire under `retention.ms` and `retention.bytes`. A mirror topic normally follows the
+    /// source's log start instead, because its copies of these limits may be outdated.
+    pub fn has_retention(&self) -> bool {
+        let follows = |mirror: &TopicMirror| mirror.state.follows_source() && !mirror.has_own_retention;
+        self.cleanup_delete && !self.mirror.as_ref().is_some_and(follows)
     }
 
     /// Resolves the configuration of a topic. See [`outdated`] for how invalid stored values are handled.

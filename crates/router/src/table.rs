@@ -404,7 +404,6 @@ fn lines() -> Vec<ApiRegistration<Services>> {
         }),
         line(|s| offset_fetch::OffsetFetch {
             image: s.image.clone(),
-            offset_lookup: Arc::new(OffsetLookup::new(s)),
             clock: s.clock.clone(),
             coordinators: s.coordinators.clone(),
         }),

@@ -18,7 +18,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
-use ottla_backup::{BackupDependencies, CompactedDependencies};
+use ottla_backup::BackupDependencies;
 use ottla_balancer_manager::BalancerContext;
 use ottla_client_metrics::Telemetry;
 use ottla_config::{BrokerConfig, MemoryPool};
@@ -270,8 +270,7 @@ impl BrokerRole {
             mirroring,
             self.start_balancer(node, controller, inter_broker_listener),
         ];
-        services.extend(self.start_backups(node, controller));
-        services.extend(self.start_compacted_backups(node));
+        services.extend(self.start_backups(node, controller).into_iter().flatten());
         ServingBroker {
             role: self,
             listeners,
@@ -311,6 +310,7 @@ impl BrokerRole {
             image: node.image.clone(),
             replicas: self.loaded.replicas.clone(),
             groups: self.loaded.coordinators.all.groups.clone(),
+            share_states: self.loaded.coordinators.all.share_state_client.clone(),
             create_offsets_topic: Box::new(move || {
                 let forwarder = forwarder.clone();
                 Box::pin(async move { forwarder.create_internal(OFFSETS_TOPIC).await })
@@ -324,24 +324,12 @@ impl BrokerRole {
         (mirrors, task)
     }
 
-    /// Starts the backups of compacted topics, if tiered storage is on.
-    fn start_compacted_backups(&self, node: &NodeContext) -> Option<Task> {
+    /// Starts the backups, if tiered storage is on.
+    fn start_backups(&self, node: &NodeContext, controller: &ActiveController) -> Option<[Task; 2]> {
         let tiering = self.tiering.clone().filter(|tiering| !tiering.owner().is_restore_test())?;
-        Some(ottla_backup::start_compacted(CompactedDependencies {
-            tiering,
-            replicas: self.loaded.replicas.clone(),
-            counts: node.exporter.add_source(),
-            clock: node.clock.clone(),
-        }))
-    }
-
-    /// Starts the backups of the cluster's state, if tiered storage is on.
-    fn start_backups(&self, node: &NodeContext, controller: &ActiveController) -> Option<Task> {
-        let tiering = self.tiering.as_ref().filter(|tiering| !tiering.owner().is_restore_test())?;
         let counts = node.exporter.add_source();
         Some(ottla_backup::start(BackupDependencies {
-            bucket: tiering.bucket().clone(),
-            owner: tiering.owner().clone(),
+            tiering,
             cluster_id: node.cluster_id.clone(),
             replicas: self.loaded.replicas.clone(),
             groups: self.loaded.coordinators.all.groups.clone(),
@@ -381,7 +369,6 @@ fn start_tiering(
         controller: controller.clone(),
         listener: listener.to_owned(),
         peers: node.peers(),
-        backups: Box::new(ottla_backup::LeaderRestorer::default()),
         clock: clock.clone(),
         random: random(),
     };

@@ -3,22 +3,19 @@
 //! Each hint is a line on standard error that begins with `Hint:`, so standard output and exit codes remain
 //! the same as Kafka's.
 
-mod client_keys;
-
 use std::{
     fmt::Display,
     sync::{Once, OnceLock},
 };
 
 use ottla_client::Error;
-use ottla_config::{closest, table};
+use ottla_config::{CLIENT_KEYS, closest, table};
 use ottla_types::ErrorCode;
 
 use crate::{
     client::{Client, Settings},
     console,
 };
-use client_keys::CLIENT_KEYS;
 
 /// The hint for the error that makes the tool exit. It is printed last, so that a long usage text does not
 /// hide it.

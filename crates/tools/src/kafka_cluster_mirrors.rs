@@ -15,17 +15,22 @@ use crate::{
     commands::{Connection, ConnectionOptions, UNHEALTHY},
     console::Console,
     exception::Exit,
-    mirrors::MirrorCommand,
+    mirrors::{MirrorCommand, PrintedRefusal, parse_kind},
     options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
     wait,
 };
 
-/// Default of `--timeout` for a cutover, in seconds.
+/// Default of `--timeout`, in seconds.
 const DEFAULT_TIMEOUT: u32 = 300;
 
 static SYNTAX: Syntax = Syntax {
     about: "This tool mirrors another cluster into this one, with the same offsets, and cuts over.",
     options: &[
+        value(
+            "accept",
+            "KIND,...",
+            "With --stop --drain or --start: goes on despite these differences from the source.",
+        ),
         flag("alter", "Replaces all settings of a mirror by those of --mirror-config."),
         SERVERS,
         CONFIG,
@@ -41,15 +46,17 @@ static SYNTAX: Syntax = Syntax {
         flag("pause", "Pauses the copying. The topics stay read-only."),
         flag(
             "recover",
-            "Shows how to recover failed partitions. Changes them only with --truncate or --skip.",
+            "Copies topics anew that differ from the source. Their old logs become stray directories.",
         ),
         flag("resume", "Resumes copying after --pause."),
-        flag("skip", "With --recover: continues without the records that the source has removed."),
         flag("start", "Turns existing --topics into read-only mirror topics, as for a failback."),
         flag("stop", "Cuts over: makes the topics writable at once, even if the source is down."),
-        value("timeout", "SECONDS", "With --stop: fails after this time. The default is 300."),
+        value(
+            "timeout",
+            "SECONDS",
+            "With --stop, --start or --recover: the longest wait. The default is 300.",
+        ),
         value("topics", "PATTERN,...", "Only these topics."),
-        flag("truncate", "With --recover: moves the records that the source lacks into files."),
         flag("watch", "With --describe: first shows the progress until the mirror has caught up."),
     ],
 };
@@ -62,9 +69,9 @@ const ACTIONS: [(&str, &[&str], &[&str]); 10] = [
     ("describe", &[], &["mirror", "topics", "failed", "watch"]),
     ("pause", &["mirror"], &["topics"]),
     ("resume", &["mirror"], &["topics"]),
-    ("stop", &["mirror"], &["topics", "drain", "timeout"]),
-    ("start", &["mirror", "topics"], &[]),
-    ("recover", &["mirror"], &["topics", "truncate", "skip"]),
+    ("stop", &["mirror"], &["topics", "drain", "timeout", "accept"]),
+    ("start", &["mirror", "topics"], &["timeout", "accept"]),
+    ("recover", &["mirror"], &["topics", "timeout"]),
     ("delete", &["mirror"], &[]),
 ];
 
@@ -74,6 +81,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     match wait(Box::pin(run(action, &options, console))) {
         Ok(true) => Ok(()),
         Ok(false) => Err(Exit::code(UNHEALTHY)),
+        Err(error) if error.is::<PrintedRefusal>() => Err(Exit::code(1)),
         Err(error) => {
             if options.has("json") {
                 console.line(format_args!("{:#}", json!({ "error": error.to_string() })));
@@ -115,6 +123,8 @@ async fn run(action: &str, options: &ParsedOptions, console: &mut Console) -> Re
         command_config: value("command-config")?.map(str::to_owned),
         ..ConnectionOptions::default()
     };
+    let accepted = options.values("accept").into_iter().flat_map(|list| list.split(',')).map(parse_kind);
+    let accepted = accepted.collect::<Result<_, _>>().map_err(|text| anyhow!("--accept: {text}"))?;
     let mut mirror = MirrorCommand {
         client: Connection::new(&connection, &[])?.client()?,
         name: value("mirror")?.unwrap_or_default().to_owned(),
@@ -123,6 +133,8 @@ async fn run(action: &str, options: &ParsedOptions, console: &mut Console) -> Re
         console,
         reword: &|text, _| text.to_owned(),
         ask: None,
+        accepted,
+        comparison: None,
     };
     let file = value("mirror-config")?;
     let is_healthy = match action {
@@ -133,8 +145,8 @@ async fn run(action: &str, options: &ParsedOptions, console: &mut Console) -> Re
         "pause" => mirror.set_state("Paused", MirrorChange::Pause).await?,
         "resume" => mirror.set_state("Resumed", MirrorChange::Resume).await?,
         "stop" => mirror.stop(options.has("drain"), timeout).await?,
-        "start" => mirror.start().await?,
-        "recover" => mirror.recover(options.has("truncate"), options.has("skip")).await?,
+        "start" => mirror.start(timeout).await?,
+        "recover" => mirror.recover(timeout).await?,
         _ => mirror.delete().await?,
     };
     mirror.print_result_as_json().await?;

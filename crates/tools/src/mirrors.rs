@@ -12,15 +12,21 @@
 //!   metadata.
 
 mod change;
+mod comparison;
 mod describe;
 mod meter;
+mod settings_file;
+mod start;
 mod stop;
 
 use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use anyhow::{Result, anyhow, bail};
 use ottla_client::Client;
-use ottla_mirror_core::{Action, Note, Status};
+use ottla_mirror_core::{
+    Action, Note, Status,
+    compare::{Comparison, DifferenceKind},
+};
 use ottla_mirror_manager::requests::{self, MAX_PARTITIONS, explain};
 use ottla_mirror_state::{MirrorChange, Patterns};
 use ottla_types::NodeId;
@@ -29,6 +35,7 @@ use crate::{
     commands::escaped,
     console::{self, Console},
 };
+pub(crate) use comparison::{PrintedRefusal, parse_kind};
 
 /// Interval between polls while a change is in progress.
 const POLL: Duration = Duration::from_millis(200);
@@ -49,6 +56,10 @@ pub(crate) struct MirrorCommand<'a> {
     pub(crate) reword: &'a dyn Fn(&str, &str) -> String,
     /// `None` if the front end neither previews destructive actions nor asks for confirmation.
     pub(crate) ask: Option<Ask<'a>>,
+    /// The differences between the clusters that do not refuse the action.
+    pub(crate) accepted: Vec<DifferenceKind>,
+    /// The comparison of the clusters that the action has made, for `--json`.
+    pub(crate) comparison: Option<Comparison>,
 }
 
 impl MirrorCommand<'_> {
@@ -91,7 +102,7 @@ impl MirrorCommand<'_> {
             self.client.cluster().await?.nodes.iter().map(|node| node.id).collect();
         // Topics, configs and ACLs are cluster-wide, so only one broker copies them: the one with the lowest
         // id.
-        if matches!(action, Action::CopyTopics) {
+        if matches!(action, Action::CopyTopics | Action::CompareAccess { .. }) {
             brokers = brokers.into_iter().min().into_iter().collect();
         }
         let mut mirrors = BTreeMap::<String, Status>::new();
@@ -139,7 +150,7 @@ impl MirrorCommand<'_> {
             .map_err(|error| anyhow!(explain(&error)))
     }
 
-    /// Applies `change` to the topics of `status` whose cutover has not begun, and returns their number. The
+    /// Applies `change` to the topics of `status` that are not cut over, and returns their number. The
     /// topics are split across requests, so that each change fits into the metadata log.
     async fn alter_mirror_topics(
         &self,
@@ -147,7 +158,7 @@ impl MirrorCommand<'_> {
         change: &dyn Fn(Vec<String>) -> MirrorChange,
     ) -> Result<usize> {
         let mirror_topics: Vec<_> =
-            status.topics.iter().filter(|(_, topic)| topic.state().precedes_cutover()).collect();
+            status.topics.iter().filter(|(_, topic)| topic.state().follows_source()).collect();
         let mut names = Vec::new();
         let mut partitions = 0;
         for (name, topic) in &mirror_topics {

@@ -397,7 +397,7 @@ def _restore_all(scene: Scene) -> None:
 
 
 def _restore_node(node: Node, *options: str) -> None:
-    done = node.storage("restore", "-c", str(node.config), *options)
+    done = node.storage("restore", "-c", str(node.config), "--security-reviewed", *options)
     assert done.returncode == 0, done.stderr
 
 

@@ -5,14 +5,12 @@ The other failures of the plan do not get rounds of their own, but interrupt the
 second thread, while the first one injects a failure before, during or directly after it.
 """
 
-import os
 import random
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
 
 from harness import mirroring, settings, tiering
 from harness.campaign import forks, health, observations
@@ -50,7 +48,7 @@ class Aim:
     moments: tuple[str, ...] = ("in",)
     #: The times in seconds after which a failure ends, unless its step ends before. 5 s exceed a broker's session.
     seconds: tuple[float, ...] = (5,)
-    steps: tuple[str, ...] = ("copy", "drain", "stop", "start", "truncate")
+    steps: tuple[str, ...] = ("copy", "drain", "stop", "start", "recover")
 
 
 AIMS = {
@@ -180,15 +178,15 @@ class CutoverDriver(Extension):
         self.applications.restart()
         self.applications.work(self.dice.randrange(3))
         if not self._can_fail_back:
-            self.mirror.create(CONFIG, mirroring.NEEDS_ATTENTION)
+            self.mirror.create(CONFIG)
             self._can_fail_back = True
-        self._step("start", lambda: self._command("--start", "--topics", ".*"), self._epoch)
+        self._step("start", lambda: self._command("--start", "--topics", ".*", "--timeout", "20"), self._epoch)
         if left:
             for partition, batches in left.items():
-                assert batches[-1] in forks.log(self.standby, partition), f"{partition} was truncated without consent"
-            # The truncation cannot be approved for a partition without a leader, so the operator repeats the command.
-            recovered = lambda: self._command("--recover", "--truncate").returncode == 0
-            self._step("truncate", lambda: until("the recovery", recovered), self._strays)
+                assert batches[-1] in forks.log(self.standby, partition), f"{partition} was set aside without consent"
+            # A partition without a leader cannot report that it differs, so the operator repeats the command.
+            recovered = lambda: self._command("--recover", "--timeout", "20").returncode == 0
+            self._step("recover", lambda: until("the recovery", recovered), self._strays)
         self._until_copied()
         for partition, batches in left.items():
             forks.check_kept(self.standby, partition, batches)
@@ -303,29 +301,19 @@ class CutoverDriver(Extension):
         self.main.cut_power(*self.main.brokers)
         return logs
 
-    def lose_copied_tail(self, is_certain: bool = False) -> Logs:
-        """Lets the standby lose records that its groups have already consumed.
-
-        The kernel may write the records before the power failure. With `is_certain`, they are removed even then. That
-        needs logs that are too short to roll, because a broker syncs after a roll."""
-        synced = self._write_unsynced(self.standby)
+    def lose_copied_tail(self) -> Logs:
+        """Cuts the standby's power after it has stored the offsets of groups that have consumed the newest records."""
+        self._write_unsynced(self.standby)
         logs = self._kill_main()
         self.standby.cut_power(*self.standby.brokers, last_writes=_persist_offsets)
-        if is_certain:
-            for file, size in synced.items():
-                os.truncate(file, size)
         settle(self.standby)
         return logs
 
-    def _write_unsynced(self, cluster) -> dict[Path, int]:
-        """Returns the synced size of each segment of the cluster's topics."""
+    def _write_unsynced(self, cluster) -> None:
         self._until_copied()
         cluster.sync()
-        files = [file for node in cluster.brokers for one in PARTITIONS for file in node.segments(*one)]
-        synced = {file: file.stat().st_size for file in files}
         self.applications.write()
         self._until_copied()
-        return synced
 
 
 def settle(cluster) -> None:
@@ -348,7 +336,7 @@ def _logs(cluster) -> Logs:
 
 
 def _persist_offsets(node: Node) -> None:
-    """Syncs only committed offsets, so that they are beyond the log end after a power failure."""
+    """Syncs only committed offsets, which are then beyond the log end unless the mirror has synced the records."""
     for file in node.data.glob("__consumer_offsets-*/*.log"):
         persist(file)
 

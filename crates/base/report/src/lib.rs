@@ -78,6 +78,13 @@ pub struct Report {
     /// The first [`MAX_LEADERLESS_REPLICAS`] leaderless partitions with a replica on this broker, in the
     /// order of [`LeaderlessReplica::rank`]. They are part of the same section as `disks`.
     pub leaderless: Vec<LeaderlessReplica>,
+    /// The URL of the object store, and the reason why this broker cannot use it, if there is one. It is part
+    /// of the same section as `disks`.
+    pub store_failure: Option<(String, String)>,
+    /// The first [`MAX_LEADERLESS_REPLICAS`] partitions that this broker does not serve because it cannot
+    /// compare their logs with the bucket, each as its topic and a message. They are part of the same section
+    /// as `disks`.
+    pub blocked_leaders: Vec<(String, String)>,
     /// The latest lines of the active controller's audit log, oldest first.
     pub decisions: Vec<AuditEntry>,
     /// The node's metrics in Prometheus' text format, as `/metrics?detail=broker` serves them.

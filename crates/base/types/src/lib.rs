@@ -50,8 +50,16 @@ pub type Sequence = i32;
 pub const MAX_TOPIC_NAME: usize = 249;
 /// No producer id: the batch is not idempotent.
 pub const NO_PRODUCER_ID: ProducerId = -1;
+/// The lowest producer id that Ottla issues.
+pub const MIN_PRODUCER_ID: ProducerId = 1 << 40;
 /// No leader: the partition is offline.
 pub const NO_LEADER: NodeId = -1;
 /// The command with which an operator forces an unclean election for all leaderless partitions.
 pub const UNCLEAN_ELECTION_COMMAND: &str =
     "ottla kafka-leader-election --bootstrap-server HOST:PORT --election-type unclean --all-topic-partitions";
+
+/// True for an *old* producer id: one that Kafka or an earlier version of Ottla has issued. These count from
+/// 0 in every cluster, so the source of a mirror may have issued the same id.
+pub fn is_old_producer_id(id: ProducerId) -> bool {
+    (0..MIN_PRODUCER_ID).contains(&id)
+}

@@ -76,6 +76,11 @@ keys! { OTTLA: Broker;
     done "ottla.metrics.groups.max.bytes": Long = "8388608", AtLeast(0), Low, ReadOnly;
         "Maximum size of the per-topic and per-partition group metrics in /metrics. Groups beyond this limit \
          report only their total lag."
+    done "ottla.mirror.allowed.iam.domains": List = "", Any, Low, ReadOnly;
+        "Mirrors: domains of Amazon MSK clusters to whose hosts this broker may authenticate with its AWS \
+         credentials. Empty forbids IAM."
+    done "ottla.mirror.allowed.token.urls": List = "", Any, Low, ReadOnly;
+        "Mirrors: exact URLs of the OAuth token endpoints that this broker may call. Empty forbids all."
     done "ottla.producer.id.expiration.min.ms": Long = "900000", AtLeast(1), Medium, ReadOnly;
         "Minimum time that an idle producer id is kept, even when memory for client state is running low. It \
          must exceed the delivery timeout of all producers."

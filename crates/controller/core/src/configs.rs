@@ -195,10 +195,11 @@ fn incremental_records(
     mirrored::check(state, &resource, &changes).map(|()| records)
 }
 
-/// Returns the records that set or remove configs of a topic.
-pub(crate) fn alter_topic(
+/// Returns the records that set or remove configs of a topic or a group.
+pub(crate) fn alter_values(
     state: &State,
-    topic: &str,
+    kind: ResourceType,
+    name: &str,
     changes: &[(String, Option<String>)],
 ) -> Result<Vec<MetadataEntry>, ApiError> {
     let setting = |(key, value): &(String, _)| ConfigChange {
@@ -207,13 +208,8 @@ pub(crate) fn alter_topic(
         needs_record: true,
     };
     let settings: Vec<ConfigChange> = changes.iter().map(setting).collect();
-    validated_records(
-        state,
-        Scope::Topic,
-        &ConfigResource::topic(topic),
-        &settings,
-        &mut ValidationContext::new(state),
-    )
+    let (scope, resource) = parse_resource(kind.0, name)?;
+    validated_records(state, scope, &resource, &settings, &mut ValidationContext::new(state))
 }
 
 /// Returns the records that replace a resource's configuration.

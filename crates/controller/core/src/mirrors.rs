@@ -7,8 +7,8 @@
 //! Each request carries one [`MirrorChange`] as JSON. It comes either from an operator's
 //! `kafka-cluster-mirrors` or from a broker that runs the mirror, for example when it has found a new topic
 //! at the source. This file handles the mirror itself, its settings and its ACLs, and the module `topics`
-//! handles the states of its topics. A mirror is *stopped* once the cutover of its last topic has begun, and
-//! then copies nothing more from the source.
+//! handles the states of its topics. A mirror is *stopped* after the cutover of its last topic, and then
+//! copies nothing more from the source.
 //!
 //! A mirror has no metadata records of its own, so that Kafka can still read the metadata log. It is stored
 //! as [internal state](internal_state): hidden `ottla.state.*` keys among the cluster-wide broker configs and
@@ -21,29 +21,32 @@ use ottla_codec::{
         CreateAclsRequest, OttlaAlterMirrorRequest, OttlaAlterMirrorResponse,
         create_acls_request::AclCreation,
     },
-    persisted::metadata::{MetadataRecord, ProducerIdsRecord, RemoveAccessControlEntryRecord},
+    persisted::metadata::{MetadataRecord, RemoveAccessControlEntryRecord},
     text::wire,
 };
 use ottla_config::{mirror::TOPIC, state::StateWrite};
-use ottla_metadata::{ConfigResource, ConfigValues, MetadataEntry};
+use ottla_metadata::{ConfigResource, ConfigValues, MetadataEntry, ResourceType};
 use ottla_mirror_state::{
     Acl, AlterMirrorRequest, MirrorChange, Settings, Values, from_json,
-    stored::{self, MIRRORS, Mirror, OLD_PRODUCER_IDS},
+    stored::{self, MIRRORS, Mirror},
 };
-use ottla_types::{ApiError, ErrorCode, MirrorState};
+use ottla_types::{ApiError, ErrorCode};
 use uuid::Uuid;
 
-use crate::{DecisionBuilder, configs::internal_state, truncate_name};
+use crate::{
+    DecisionBuilder,
+    configs::{alter_values, internal_state},
+    truncate_name,
+};
 
 /// Maximum number of mirrors in a cluster.
 const MAX_MIRRORS: usize = 64;
 /// Maximum length in bytes of a mirror's name, and of its source's cluster id.
 const MAX_NAME: usize = 100;
-/// Minimum amount by which the next producer id is advanced when the first mirror is created.
-const MIN_ID_JUMP: i64 = 1 << 40;
-/// Upper bound of the random amount that is added to that. It keeps producer ids exactly representable as
-/// JavaScript numbers.
-const ID_JUMP_SPREAD: u128 = 1 << 52;
+/// Maximum number of deleted ACLs that a mirror remembers. Older ones are forgotten.
+const MAX_DELETED_ACLS: usize = 25;
+/// Maximum number of characters that it keeps of each, so that the list always fits into one config value.
+const MAX_ACL_CHARS: usize = 200;
 
 type MirrorResult = Result<(), ApiError>;
 
@@ -93,7 +96,7 @@ impl DecisionBuilder<'_, '_> {
                 Err(refusal(format!("the mirror {name} exists. Use --alter or --start")))
             }
             MirrorChange::Alter(values, id) if id == mirror.cluster_id => {
-                Settings::parse(&values).map_err(refusal)?;
+                self.pause_excluded_topics(&name, &mirror.values, &values)?;
                 self.set_mirror_values(&name, &mirror.values, &values)
             }
             MirrorChange::Alter(..) => Err(refusal(format!(
@@ -101,23 +104,25 @@ impl DecisionBuilder<'_, '_> {
                 mirror.cluster_id
             ))),
             MirrorChange::Delete => self.delete_mirror(&name, &mirror.values),
-            MirrorChange::Start(topics) => self.start_mirror_topics(&name, &topics),
-            MirrorChange::Pause(topics) => self.set_mirror_states(&name, &topics, MirrorState::Paused),
-            MirrorChange::Resume(topics) => self.set_mirror_states(&name, &topics, MirrorState::Mirroring),
+            MirrorChange::Start(topics) => self.start_mirror_topics(&name, &mirror.values, &topics),
+            MirrorChange::Pause(topics) => self.pause_mirror_topics(&name, &topics),
+            MirrorChange::Resume(topics) => self.resume_mirror_topics(&name, &mirror.values, &topics),
             MirrorChange::Stop(topics) => self.stop_mirror_topics(&name, &topics),
-            MirrorChange::StopAt(topics) => self.stop_drained_topics(&name, topics),
-            MirrorChange::Recover(consents) => self.store_consents(&name, &consents),
-            MirrorChange::Finish(topics) => self.finish_cutover(&name, &topics),
-            MirrorChange::Cancel(topic, own_epoch) => self.cancel_cutover(&name, &topic, own_epoch),
             // A stopped mirror refuses the remaining changes, which synchronize this cluster with the source.
             _ if mirror.is_stopped => Err(refusal(format!("the mirror {name} has stopped"))),
             MirrorChange::CopyTopic(topic) => self.sync_mirror_topic(&name, &topic),
-            MirrorChange::RaiseEpochs(partitions) => self.raise_mirror_epochs(&name, &partitions),
-            MirrorChange::AddAcls(acls) => self.add_copied_acls(mirror.acl_tag, &acls),
-            MirrorChange::RemoveAcls(ids) => {
-                self.remove_copied_acls(mirror.acl_tag, ids);
+            MirrorChange::SetAside(topics) => self.set_topics_aside(&name, topics),
+            MirrorChange::Doubt(topics) => self.doubt_mirror_topics(&name, &topics),
+            MirrorChange::CopyGroupConfigs(id, changes) => {
+                self.records.extend(alter_values(self.state, ResourceType::GROUP, &id, &changes)?);
                 Ok(())
             }
+            MirrorChange::RaiseEpochs(partitions) => self.raise_mirror_epochs(&name, &partitions),
+            MirrorChange::AddAcls(_) | MirrorChange::RemoveAcls(_) if mirror.has_cut_over => {
+                Err(refusal("they no longer follow the source, because a topic has been cut over".to_owned()))
+            }
+            MirrorChange::AddAcls(acls) => self.add_copied_acls(mirror.acl_tag, &acls),
+            MirrorChange::RemoveAcls(ids) => self.remove_copied_acls(&name, mirror.acl_tag, ids),
         }
     }
 
@@ -135,10 +140,10 @@ impl DecisionBuilder<'_, '_> {
         self.check_all_support_mirrors()?;
         Settings::parse(values).map_err(refusal)?;
         self.set_mirror_values(name, &Values::new(), values)?;
+        self.leave_old_producer_ids();
         let (acl_tag, _) = self.new_id().as_u64_pair();
         let mirror = Mirror { cluster_id: cluster_id.to_owned(), acl_tag, ..Mirror::default() };
-        self.write_cluster_state([MIRRORS.at(name).write(self.broker_defaults(), Some(&mirror))?])?;
-        self.separate_producer_ids()
+        self.write_cluster_state([MIRRORS.at(name).write(self.broker_defaults(), Some(&mirror))?])
     }
 
     /// Refuses mirroring while a Kafka broker is registered, because it would accept writes to mirror topics.
@@ -152,29 +157,6 @@ impl DecisionBuilder<'_, '_> {
         )))
     }
 
-    /// Advances the next producer id far beyond the ids of any source cluster, once, when the first mirror is
-    /// created. Mirrored batches keep their producer ids, so a new local producer could otherwise get the id
-    /// of a mirrored one, and its first batch could be taken for a duplicate.
-    ///
-    /// The previous next id is stored, because the ids below it can still collide, and a cutover resets their
-    /// producer state.
-    fn separate_producer_ids(&mut self) -> MirrorResult {
-        if OLD_PRODUCER_IDS.is_set(self.broker_defaults()) {
-            return Ok(());
-        }
-        let old = self.image().next_producer_id;
-        let next_producer_id =
-            old.saturating_add(MIN_ID_JUMP + (self.ctx.random_u128() % ID_JUMP_SPREAD) as i64);
-        self.write_cluster_state([OLD_PRODUCER_IDS.write(self.broker_defaults(), Some(&old))?])?;
-        self.add(ProducerIdsRecord {
-            broker_id: -1,
-            broker_epoch: -1,
-            next_producer_id,
-            ..Default::default()
-        });
-        Ok(())
-    }
-
     /// Replaces the settings of a mirror, each of which is stored under its own key.
     fn set_mirror_values(&mut self, name: &str, before: &Values, after: &Values) -> MirrorResult {
         for key in before.keys().filter(|key| !after.contains_key(*key)).chain(after.keys()) {
@@ -185,10 +167,12 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
-    fn set_stopped(&mut self, name: &str, is_stopped: bool) -> MirrorResult {
+    /// Changes the stored state of a mirror. A request can do that only once.
+    fn update_mirror(&mut self, name: &str, change: impl FnOnce(&mut Mirror)) -> MirrorResult {
         let key = MIRRORS.at(name);
-        let mirror = key.get(self.broker_defaults())?.map(|mirror| Mirror { is_stopped, ..mirror });
-        self.write_cluster_state([key.write(self.broker_defaults(), mirror.as_ref())?])
+        let Some(mut mirror) = key.get(self.broker_defaults())? else { return Ok(()) };
+        change(&mut mirror);
+        self.write_cluster_state([key.write(self.broker_defaults(), Some(&mirror))?])
     }
 
     /// Deletes a mirror with its settings and its topics' state. Refused while one of its topics is
@@ -200,7 +184,7 @@ impl DecisionBuilder<'_, '_> {
             else {
                 continue;
             };
-            if topic_mirror.state.is_read_only() {
+            if topic_mirror.state.follows_source() {
                 return Err(refusal(format!("the topic {} is still mirrored. Use --stop first", topic.name)));
             }
             self.write_state(topic, stored::release(configs)?)?;
@@ -233,15 +217,21 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Deletes ACLs that the mirror has created. `ids` are the second halves of their ids.
-    fn remove_copied_acls(&mut self, tag: u64, mut ids: Vec<u64>) {
+    fn remove_copied_acls(&mut self, name: &str, tag: u64, mut ids: Vec<u64>) -> MirrorResult {
         // Kafka cannot replay a second removal of the same ACL.
         ids.sort_unstable();
         ids.dedup();
+        let mut deleted = Vec::new();
         for id in ids.into_iter().map(|id| Uuid::from_u64_pair(tag, id)) {
-            if self.image().security.acls.contains_key(&id) {
+            if let Some(acl) = self.image().security.acls.get(&id).map(Acl::from) {
+                deleted.push((self.ctx.wall.0, format!("{:.MAX_ACL_CHARS$}", acl.to_string())));
                 self.add(RemoveAccessControlEntryRecord::default().with_id(id));
             }
         }
+        self.update_mirror(name, |mirror| {
+            mirror.deleted_acls.splice(..0, deleted);
+            mirror.deleted_acls.truncate(MAX_DELETED_ACLS);
+        })
     }
 
     fn broker_defaults(&self) -> &ConfigValues {

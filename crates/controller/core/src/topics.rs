@@ -102,7 +102,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Returns the record of a new partition. Active replicas are in sync, and the first reachable one leads.
-    fn new_partition(
+    pub(crate) fn new_partition(
         &self,
         topic: TopicId,
         index: i32,

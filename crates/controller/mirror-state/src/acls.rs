@@ -1,5 +1,7 @@
 //! The ACLs of a source cluster, and the filters that select which of them a mirror copies.
 
+use std::{collections::BTreeSet, fmt};
+
 use ottla_codec::persisted::metadata::AccessControlEntryRecord;
 use ottla_config::Pattern;
 use ottla_security_core::acl::{Operation, ResourceKind};
@@ -7,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// Kafka's code for the operation `ALL`.
 const ALL: i8 = 2;
+/// Kafka's code for a pattern that matches all names with a prefix.
+const PREFIXED: i8 = 4;
 /// Kafka's codes for the permission types.
 const PERMISSIONS: [(&str, i8); 2] = [("DENY", Acl::DENY), ("ALLOW", 3)];
 /// Maximum number of filters in one setting.
@@ -28,6 +32,42 @@ pub struct Acl {
 impl Acl {
     /// Kafka's code for the permission type `DENY`.
     pub const DENY: i8 = 2;
+    /// Kafka's code for the resource type `TOPIC`.
+    pub const TOPIC: i8 = ResourceKind::Topic as i8;
+    /// Kafka's code for the resource type `GROUP`.
+    pub const GROUP: i8 = ResourceKind::Group as i8;
+    /// Kafka's code for the resource type `TRANSACTIONAL_ID`.
+    pub const TRANSACTIONAL_ID: i8 = ResourceKind::TransactionalId as i8;
+
+    /// True if the ACL is for all resources of this type, or for one with one of these names.
+    pub fn matches_any(&self, resource_type: i8, names: &BTreeSet<&str>) -> bool {
+        let name = self.name.as_str();
+        self.resource_type == resource_type
+            && match self.pattern_type {
+                PREFIXED => names.range(name..).next().is_some_and(|next| next.starts_with(name)),
+                _ => name == "*" || names.contains(name),
+            }
+    }
+
+    /// True if the ACL makes its principal an administrator, who can change all ACLs.
+    pub fn lets_alter_cluster(&self) -> bool {
+        self.resource_type == ResourceKind::Cluster as i8
+            && self.permission != Self::DENY
+            && [ALL, Operation::Alter as i8].contains(&self.operation)
+    }
+}
+
+impl fmt::Display for Acl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, principal, host, .. } = self;
+        let permission = if self.permission == Self::DENY { "DENY" } else { "ALLOW" };
+        let operation =
+            Operation::ALL.into_iter().find(|it| *it as i8 == self.operation).map_or("ALL", Operation::name);
+        let kind = ResourceKind::ALL.into_iter().find(|it| *it as i8 == self.resource_type);
+        let kind = kind.map_or("UNKNOWN", ResourceKind::code_name);
+        let prefix = if self.pattern_type == PREFIXED { " with the prefix" } else { "" };
+        write!(f, "{permission} {principal} {operation} on {kind}{prefix} {name} from host {host}")
+    }
 }
 
 impl From<&AccessControlEntryRecord> for Acl {

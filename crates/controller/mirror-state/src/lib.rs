@@ -16,7 +16,7 @@ mod settings;
 pub mod stored;
 
 pub use acls::{Acl, AclRules};
-pub use messages::{AlterMirrorRequest, Consent, MirrorChange, MirrorTopicSpec, from_json, to_json};
+pub use messages::{AlterMirrorRequest, MirrorChange, MirrorTopicSpec, from_json, to_json};
 pub use settings::{Patterns, Settings, Values, first_mirrored_config};
 
 /// Number of leader epochs by which a mirrored partition stays ahead of its source. The source would need

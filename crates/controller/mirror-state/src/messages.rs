@@ -10,12 +10,10 @@
 //!
 //! | Change | Transition |
 //! |---|---|
-//! | `Start` | from a writable topic to `Starting`, in which it is read-only and its own transactions end |
-//! | `CopyTopic` | from a missing topic, or from `Starting`, to `Mirroring` |
+//! | `CopyTopic` | from a missing topic to `Mirroring` |
+//! | `Start` | from a writable topic to `Mirroring` |
 //! | `Pause`, `Resume` | from `Mirroring` to `Paused`, and back |
-//! | `Stop`, `StopAt` | to `Stopping`, in which leaders abort the transactions that the source left open |
-//! | `Finish` | from `Stopping` to `Stopped`, in which the topic is writable |
-//! | `Cancel` | from `Stopping` back to `Mirroring` |
+//! | `Stop` | to `Stopped`, in which the topic is writable |
 //!
 //! The request has no `Debug`, because settings hold secrets.
 
@@ -53,7 +51,7 @@ pub struct AlterMirrorRequest {
 pub enum MirrorChange {
     /// Creates the mirror with these settings, for the cluster with this id.
     Create(Values, String),
-    /// Replaces the settings. The cluster id must be the same.
+    /// Replaces the settings, and pauses the topics that they exclude. The cluster id must be the same.
     Alter(Values, String),
     /// Removes a mirror whose topics have all stopped.
     Delete,
@@ -63,21 +61,19 @@ pub enum MirrorChange {
     Pause(Vec<String>),
     /// Resumes mirroring after a pause.
     Resume(Vec<String>),
-    /// Begins the cutover. Once no topic is being mirrored, new source topics are no longer added.
+    /// Cuts topics over. Once no topic is being mirrored, new source topics are no longer added.
     Stop(Vec<String>),
-    /// Begins a planned cutover, in which each topic's partitions must keep all records up to these offsets.
-    StopAt(Vec<(String, Vec<Offset>)>),
-    /// Lets failed partitions resume mirroring. Each is given as topic, partition and the operator's consent.
-    Recover(Vec<(String, i32, Consent)>),
-    /// Completes the cutover of topics, each with the first leader epoch for local writes.
-    Finish(Vec<(String, LeaderEpoch)>),
-    /// Cancels a topic's cutover, so that it is mirrored again. The leader epoch identifies the cutover, as
-    /// in `Finish`.
-    Cancel(String, LeaderEpoch),
+    /// Replaces mirror topics with empty ones, so that they are copied anew. The replicas keep the old logs
+    /// as stray directories. Each topic is given by its name and by the local id that the operator has seen.
+    SetAside(Vec<(String, String)>),
     /// Creates or updates a topic.
     CopyTopic(MirrorTopicSpec),
     /// Raises the leader epochs of partitions above the given ones, so that they stay ahead of the source's.
     RaiseEpochs(Vec<(String, i32, LeaderEpoch)>),
+    /// Records that topics may lack a tombstone, before their leaders copy the records after it.
+    Doubt(Vec<String>),
+    /// Changes the configs of a group. `None` removes a value.
+    CopyGroupConfigs(String, Vec<(String, Option<String>)>),
     /// Creates ACLs.
     AddAcls(Vec<Acl>),
     /// Deletes ACLs that this mirror has created. Each is given by the lower half of its id, because the
@@ -100,26 +96,11 @@ pub struct MirrorTopicSpec {
     pub replicas: Option<i16>,
     /// Changed configs. `None` removes a value.
     pub configs: Vec<(String, Option<String>)>,
-    /// Moves a topic from `Starting` to `Mirroring`. It is set once the leaders of all partitions have
-    /// reported, in this leader epoch or a later one, that no local transaction is open anymore (the logs are
-    /// *sealed*).
-    pub sealed_epoch: Option<LeaderEpoch>,
+    /// True if `retention.ms` is not mirrored.
+    pub has_own_retention: bool,
+    /// True if the topic is in doubt from now on, as after [`MirrorChange::Doubt`].
+    pub is_in_doubt: bool,
     /// The progress to store for each partition: an offset that the local log has reached, and the wall-clock
     /// time in milliseconds at which that offset was the end of the source's log.
     pub complete_at: Option<Vec<(Offset, i64)>>,
-}
-
-/// An operator's permission for a failed partition to resume mirroring at the cost of records. It covers only
-/// the records that the operator was shown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Consent {
-    /// The leader may remove records.
-    Truncate {
-        /// The first removed offset.
-        offset: Offset,
-        /// The highest leader epoch among the removed records.
-        epoch: LeaderEpoch,
-    },
-    /// The mirrored partition may skip missing records before this offset.
-    Skip(Offset),
 }

@@ -2,7 +2,7 @@
 
 use std::{cell::LazyCell, collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use ottla_config::{Pattern, SaslCredentials, SecurityProtocol, TlsConfig, client_tls_config, closest};
+use ottla_config::{CLIENT_KEYS, ClientKeyKind, ClientSecurity, Pattern, closest, parse_module};
 
 use crate::acls::AclRules;
 
@@ -12,14 +12,17 @@ pub type Values = BTreeMap<String, String>;
 /// Maximum length of a value in bytes, as for other configs. Longer ones are refused.
 const MAX_VALUE: usize = 32_767;
 
-/// All settings except [`TLS_KEYS`], with their defaults.
+/// Internal topics, and those that the services of vendors keep about their own cluster. The topics of
+/// ksqlDB, `_confluent-ksql.*`, hold the state of applications.
+const EXCLUDED_TOPICS: &str = "__.*,_redpanda.*,_confluent_balancer.*,\
+    _confluent-(command|controlcenter.*|license|link-.*|metadata-auth|monitoring|telemetry.*|tier-state)";
+
+/// All settings except those of [`ClientSecurity`], with their defaults.
 const KEYS: &[(&str, &str)] = &[
     ("bootstrap.servers", ""),
-    ("security.protocol", "PLAINTEXT"),
-    ("sasl.mechanism", ""),
-    ("sasl.jaas.config", ""),
     ("topics.include", ".*"),
-    ("topics.exclude", "__.*"),
+    ("topics.exclude", EXCLUDED_TOPICS),
+    ("topics.positions", ".*[Oo]ffset.*"),
     ("topic.properties.exclude", ""),
     ("groups.include", ".*"),
     ("groups.exclude", ""),
@@ -39,21 +42,8 @@ const KEYS: &[(&str, &str)] = &[
     ("refresh.offsets.interval.ms", "5000"),
 ];
 
-const TLS_KEYS: &[&str] = &[
-    "ssl.cipher.suites",
-    "ssl.enabled.protocols",
-    "ssl.endpoint.identification.algorithm",
-    "ssl.key.password",
-    "ssl.keystore.certificate.chain",
-    "ssl.keystore.key",
-    "ssl.keystore.location",
-    "ssl.keystore.password",
-    "ssl.keystore.type",
-    "ssl.truststore.certificates",
-    "ssl.truststore.location",
-    "ssl.truststore.password",
-    "ssl.truststore.type",
-];
+/// GSSAPI is missing, because it would use the brokers' own Kerberos keys.
+const MECHANISMS: [&str; 5] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "AWS_MSK_IAM"];
 
 /// Prefixes of topic configs that are never mirrored, because they depend on a cluster's brokers and bucket.
 const LOCAL_CONFIG_PREFIXES: &[&str] =
@@ -80,13 +70,13 @@ impl Patterns {
 pub struct Settings {
     /// Hosts and ports of the source.
     pub servers: Vec<(Arc<str>, u16)>,
-    /// `None` without TLS.
-    pub tls: Option<TlsConfig>,
-    /// `None` without SASL.
-    pub auth: Option<SaslCredentials>,
+    /// TLS and SASL. A broker must check them with [`ClientSecurity::on_broker`].
+    pub security: ClientSecurity,
     topics: [Patterns; 2],
     groups: [Patterns; 2],
     local_configs: Patterns,
+    /// Compacted topics with these names may hold the positions of Kafka Connect's source connectors.
+    pub position_topics: Patterns,
     /// The ACLs to copy.
     pub acls: AclRules,
     /// Replication factor of new mirror topics; -1 for this cluster's default.
@@ -115,13 +105,8 @@ impl Settings {
     /// # Errors
     /// Describes the first invalid setting and how to fix it. The message contains no secrets.
     pub fn parse(values: &Values) -> Result<Self, String> {
-        values.iter().try_for_each(|(key, value)| check_key(key, value))?;
+        values.iter().try_for_each(|(key, value)| Self::check_key(key, value))?;
         let reader = Reader(values);
-        let protocol = SecurityProtocol::parse(reader.text("security.protocol"))
-            .ok_or("security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")?;
-        let has_tls = matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl);
-        reader.refuse_unless(has_tls, "ssl.")?;
-        reader.refuse_unless(protocol.sasl(), "sasl.")?;
         let rate = reader.number("mirror.replication.throttled.rate", 0..=i64::MAX)?;
         let is_tiered = reader.text("remote.storage.enable").parse();
         Ok(Self {
@@ -130,10 +115,10 @@ impl Settings {
                 .split(',')
                 .map(parse_address)
                 .collect::<Result<_, _>>()?,
-            tls: has_tls.then(|| client_tls_config(&|key| values.get(key).map(String::as_str))),
-            auth: protocol.sasl().then(|| reader.auth()).transpose()?,
+            security: reader.security()?,
             topics: [reader.patterns("topics.include")?, reader.patterns("topics.exclude")?],
             groups: [reader.patterns("groups.include")?, reader.patterns("groups.exclude")?],
+            position_topics: reader.patterns("topics.positions")?,
             local_configs: reader.patterns("topic.properties.exclude")?,
             acls: AclRules::parse(reader.text("acls.include"), reader.text("acls.exclude"))?,
             replication_factor: reader.number("replication.factor", -1..=i16::MAX.into())? as i16,
@@ -145,6 +130,41 @@ impl Settings {
             rate: (rate > 0).then_some(rate as usize),
             topics_ms: reader.number("refresh.topics.interval.ms", 100..=3_600_000)?,
             offsets_ms: reader.number("refresh.offsets.interval.ms", 100..=3_600_000)?,
+        })
+    }
+
+    /// True for a setting of clients that has no meaning for a mirror. The tool leaves these out.
+    pub fn ignores(key: &str) -> bool {
+        ClientKeyKind::of(key) == ClientKeyKind::Unrelated && KEYS.iter().all(|(name, _)| *name != key)
+    }
+
+    /// Checks that a setting is known and that its value is not too long.
+    ///
+    /// # Errors
+    /// The mistake, perhaps with a similar name.
+    pub fn check_key(key: &str, value: &str) -> Result<(), String> {
+        let own = || KEYS.iter().map(|(name, _)| *name);
+        let kind = ClientKeyKind::of(key);
+        if kind == ClientKeyKind::Security || own().any(|name| name == key) {
+            let fits = value.len() <= MAX_VALUE;
+            return if fits { Ok(()) } else { Err(format!("{key} is longer than {MAX_VALUE} bytes")) };
+        }
+        // MirrorMaker has settings with these names.
+        if ["topics", "groups"].contains(&key) {
+            return Err(format!("a mirror has no setting {key}. Did you mean {key}.include?"));
+        }
+        // A stray line of a multi-line password or private key is also parsed as a setting, and must not be
+        // quoted in the error.
+        let is_name = key.contains('.') && key.bytes().all(|byte| byte == b'.' || byte.is_ascii_lowercase());
+        if !is_name || key.len() > 100 {
+            return Err(
+                "this is not a known setting. Continue a multi-line value with a backslash".to_owned()
+            );
+        }
+        Err(match (kind, closest(key, own().chain(CLIENT_KEYS.split(' ')))) {
+            (ClientKeyKind::Unsupported(remedy), _) => format!("a mirror does not support {key}. {remedy}"),
+            (_, Some(near)) => format!("a mirror has no setting {key}. Did you mean {near}?"),
+            _ => format!("a mirror has no setting {key}. Remove it. docs/mirrors.md lists the settings"),
         })
     }
 
@@ -165,9 +185,9 @@ impl Settings {
         !is_local(key) && !self.local_configs.matches(key)
     }
 
-    /// True if records that the source deletes are deleted here, too.
+    /// True if records that the source deletes are deleted here, too, and no others.
     pub fn follows_deletions(&self) -> bool {
-        !self.local_configs.matches("retention.ms") && !self.local_configs.matches("retention.bytes")
+        self.selects_config("retention.ms")
     }
 }
 
@@ -179,29 +199,6 @@ pub fn first_mirrored_config<'a>(values: &Values, keys: &[&'a str]) -> Option<&'
 
 fn is_local(key: &str) -> bool {
     LOCAL_CONFIG_PREFIXES.iter().any(|start| key.starts_with(start))
-}
-
-/// Checks that a setting is known and that its value is not too long. The error may suggest a similar name.
-fn check_key(key: &str, value: &str) -> Result<(), String> {
-    let known = || KEYS.iter().map(|(name, _)| *name).chain(TLS_KEYS.iter().copied());
-    if known().any(|name| name == key) {
-        let fits = value.len() <= MAX_VALUE;
-        return if fits { Ok(()) } else { Err(format!("{key} is longer than {MAX_VALUE} bytes")) };
-    }
-    // MirrorMaker has settings with these names.
-    if ["topics", "groups"].contains(&key) {
-        return Err(format!("a mirror has no setting {key}. Did you mean {key}.include?"));
-    }
-    // A stray line of a multi-line password or private key is also parsed as a setting, and must not be
-    // quoted in the error.
-    let is_name = key.contains('.') && key.bytes().all(|byte| byte == b'.' || byte.is_ascii_lowercase());
-    if !is_name || key.len() > 100 {
-        return Err("a line is not a known setting. Continue a multi-line value with a backslash".to_owned());
-    }
-    Err(match closest(key, known()) {
-        Some(near) => format!("a mirror has no setting {key}. Did you mean {near}?"),
-        None => format!("a mirror has no setting {key}. Remove it. docs/mirrors.md lists the settings"),
-    })
 }
 
 fn parse_address(text: &str) -> Result<(Arc<str>, u16), String> {
@@ -235,27 +232,31 @@ impl Reader<'_> {
     }
 
     /// Rejects security settings that have no effect, because they would give a false sense of protection.
-    fn refuse_unless(&self, is_used: bool, prefix: &str) -> Result<(), String> {
-        match self.0.keys().find(|key| key.starts_with(prefix)) {
+    fn refuse_unless(&self, is_used: bool, word: &str) -> Result<(), String> {
+        match self.0.keys().find(|key| key.contains(word)) {
             Some(key) if !is_used => Err(format!("{key} has no effect. Remove it, or set security.protocol")),
             _ => Ok(()),
         }
     }
 
-    fn auth(&self) -> Result<SaslCredentials, String> {
-        // With the other mechanisms, a client could make the broker send out the contents of files and URLs
-        // of the client's choice.
-        if !["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].contains(&self.text("sasl.mechanism")) {
-            return Err("set sasl.mechanism to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned());
+    fn security(&self) -> Result<ClientSecurity, String> {
+        let has_sasl = self.text("security.protocol").to_uppercase().starts_with("SASL_");
+        if has_sasl && !MECHANISMS.contains(&self.text("sasl.mechanism")) {
+            return Err(format!("set sasl.mechanism to one of {}", MECHANISMS.join(", ")));
         }
         // The parser's own error may quote a part of the password.
-        SaslCredentials::of_client(&|key| self.0.get(key).map(|value| value.trim().to_owned())).map_err(
-            |_| {
-                "set sasl.jaas.config to org.apache.kafka.common.security.scram.ScramLoginModule required \
-             username=\"...\" password=\"...\";"
-                    .to_owned()
-            },
-        )
+        if has_sasl
+            && !parse_module(self.text("sasl.jaas.config")).is_ok_and(|it| it.class.ends_with("Module"))
+        {
+            return Err(
+                "set sasl.jaas.config to a login module, as in org.apache.kafka.common.security.scram.\
+                        ScramLoginModule required username=\"...\" password=\"...\";"
+                    .to_owned(),
+            );
+        }
+        let security = ClientSecurity::read(&|key| self.0.get(key).map(String::as_str))?;
+        self.refuse_unless(security.tls.is_some(), "ssl.")?;
+        self.refuse_unless(has_sasl, "sasl.").map(|()| security)
     }
 }
 
@@ -276,15 +277,32 @@ mod tests {
     }
 
     #[test]
+    fn leaves_out_the_topics_of_vendors_but_not_those_of_applications() {
+        let settings = parse(&[]).expect("valid");
+        let own =
+            ["__amazon_msk_canary", "_confluent-command", "_confluent-monitoring", "_redpanda.audit_log"];
+        assert_eq!(own.map(|name| settings.selects_topic(name)), [false; 4]);
+        let kept = ["_schemas", "_confluent-ksql-default__command_topic", "heartbeats"];
+        assert_eq!(kept.map(|name| settings.selects_topic(name)), [true; 3]);
+    }
+
+    #[test]
     fn names_the_remedy_and_no_secret_when_a_key_is_wrong() {
         let sasl = "security.protocol=SASL_PLAINTEXT";
-        let cases: [(&[&str], &str); 8] = [
+        let iam = "sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;";
+        let cases: [(&[&str], &str); 14] = [
             (&["topics=a"], "Did you mean topics.include?"),
             (&["topic.include=a"], "Did you mean topics.include?"),
             (&["hush="], "backslash"),
             (&["bootstrap.servers=ann:hush@a:1"], "HOST:PORT"),
             (&["ssl.truststore.password=hush"], "set security.protocol"),
-            (&[sasl, "sasl.mechanism=OAUTHBEARER"], "set sasl.mechanism"),
+            (&["ottla.ssl.crl.location=/list"], "set security.protocol"),
+            (&["ssl.truststore.pasword=hush"], "Did you mean ssl.truststore.password?"),
+            (&["ssl.engine.factory.class=Own"], "does not support"),
+            (&["sasl.password=hush"], "file for Java"),
+            (&["basic.auth.user.info=hush"], "Remove it"),
+            (&[sasl, "sasl.mechanism=AWS_MSK_IAM", iam], "SASL_SSL"),
+            (&[sasl, "sasl.mechanism=GSSAPI"], "set sasl.mechanism"),
             (&[sasl, "sasl.mechanism=PLAIN", "sasl.jaas.config=hush required;"], "set sasl.jaas.config"),
             (&["groups.include=("], "regular expressions"),
         ];

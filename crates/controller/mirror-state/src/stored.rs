@@ -6,27 +6,23 @@
 //!
 //! So that Kafka can still read the metadata, the state has no record types of its own, but is kept in
 //! [hidden dynamic configs](ottla_config::state). Mirrors and their settings are in the cluster-wide default
-//! broker configs, and the state of each topic is in that topic's configs. For each partition, the topic's
-//! state can include:
+//! broker configs, and the state of each topic is in that topic's configs.
 //!
-//! - [`COMPLETE`]: when the local log last had everything that the source had. A new leader needs this time
-//!   to tell whether compaction at the source may have removed a tombstone before it was copied.
-//! - [`DRAINED`]: the end offset that a planned cutover must preserve. Such a cutover first *drains* the
-//!   source, that is, waits until everything has been copied.
-//! - [`CONSENTS`]: the operator's permission to truncate or skip records, so that a failed partition can
-//!   resume mirroring.
+//! A topic's state can include [`COMPLETE`], the time at which the local logs last had everything that the
+//! source had. A new leader needs it to tell whether compaction at the source may have removed a tombstone
+//! before it was copied. For a formerly writable topic, it also shows that the logs were found to agree.
 
 use std::sync::Arc;
 
 use ottla_config::{
-    mirror::{CUTOVER, TOPIC, TopicMirror},
+    mirror::{CUTOVER, TOPIC, TopicMirror, finished_cutover},
     state::{StateKey, StateWrite, UnreadableState},
 };
 use ottla_metadata::{ConfigValues, Image, ResourceType, Topic};
-use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset, ProducerId, TopicId};
+use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::{Consent, Values};
+use crate::Values;
 
 /// The mirrors, by name.
 pub const MIRRORS: StateKey<Mirror> = StateKey::new("ottla.state.mirrors.", 1);
@@ -34,16 +30,10 @@ pub const MIRRORS: StateKey<Mirror> = StateKey::new("ottla.state.mirrors.", 1);
 const SETTINGS: StateKey<String> = StateKey::new("ottla.state.mirror.setting.", 1);
 /// Like [`SETTINGS`], for the settings of TLS and SASL, which may contain secrets.
 const SECRETS: StateKey<String> = StateKey::new("ottla.state.secret.mirror.setting.", 1);
-/// See [`old_producer_ids`].
-pub const OLD_PRODUCER_IDS: StateKey<ProducerId> = StateKey::new("ottla.state.mirror.old-producer-ids", 1);
 /// The progress of a topic, by chunk of partitions. For each partition, the leader reports an offset that its
 /// log has reached and the time at which that offset was the source's end. Each value holds the earliest of
 /// these times in the chunk, and the offset of each partition.
 pub const COMPLETE: StateKey<(i64, Vec<Offset>)> = StateKey::new("ottla.state.mirror.complete.", 1);
-/// A topic's [`MirroredTopic::drained_ends`], by chunk of partitions.
-pub const DRAINED: StateKey<Vec<Offset>> = StateKey::new("ottla.state.mirror.drained.", 1);
-/// The operator's last consent, by partition of a topic.
-pub const CONSENTS: StateKey<Consent> = StateKey::new("ottla.state.mirror.consent.", 1);
 
 /// Number of partitions in a chunk. Per-partition state is split into chunks because values have a size
 /// limit.
@@ -77,7 +67,7 @@ fn stored_time(configs: &ConfigValues, partition: usize, log_end: Offset) -> Opt
 /// # Errors
 /// A value is unreadable.
 pub fn clear_partitions(configs: &ConfigValues) -> Result<Vec<StateWrite>, UnreadableState> {
-    Ok([COMPLETE.clear(configs)?, DRAINED.clear(configs)?, CONSENTS.clear(configs)?].concat())
+    COMPLETE.clear(configs)
 }
 
 /// Returns the writes that remove a topic from its mirror. The record of its last cutover is kept.
@@ -88,21 +78,13 @@ pub fn release(configs: &ConfigValues) -> Result<Vec<StateWrite>, UnreadableStat
     Ok([clear_partitions(configs)?, vec![TOPIC.write(configs, None)?]].concat())
 }
 
-/// Returns the number of producer ids that this cluster had issued before its first mirror. Mirrored batches
-/// keep the source's producer ids, so at that point the controller advanced the next id far beyond those of
-/// any source, to avoid collisions.
-pub fn old_producer_ids(image: &Image) -> ProducerId {
-    OLD_PRODUCER_IDS.get(image.configs.broker_default()).ok().flatten().unwrap_or(ProducerId::MAX)
-}
-
 /// Returns the name of a topic that a mirror keeps read-only.
 pub fn any_read_only_topic(image: &Image) -> Option<&str> {
-    // The key is set with the first mirror, so without it there is no need to scan the configs.
-    if !OLD_PRODUCER_IDS.is_set(image.configs.broker_default()) {
+    if Mirror::names(image).is_empty() {
         return None;
     }
     let mut all = image.configs.iter();
-    let found = all.find(|(_, values)| TopicMirror::of(values).is_some_and(|it| it.state.is_read_only()));
+    let found = all.find(|(_, values)| TopicMirror::of(values).is_some_and(|it| it.state.follows_source()));
     found.map(|(resource, _)| &*resource.name)
 }
 
@@ -118,6 +100,14 @@ pub struct Mirror {
     pub acl_tag: u64,
     /// True after the cutover of all topics. From then on, no topics are added and no ACLs are synchronized.
     pub is_stopped: bool,
+    /// True from the first cutover of a topic until a failback has started all cut-over topics again. ACLs do
+    /// not follow the source meanwhile. It is stored, because the cut-over topics may be deleted.
+    #[serde(default)]
+    pub has_cut_over: bool,
+    /// The last ACLs that the mirror has deleted, each with the wall-clock time in milliseconds. An operator
+    /// may have fenced the producers at the source before a cutover, and then needs these ACLs again here.
+    #[serde(default)]
+    pub deleted_acls: Vec<(i64, String)>,
 }
 
 impl Mirror {
@@ -132,8 +122,6 @@ impl Mirror {
     /// A value that the mirror depends on is unreadable.
     pub fn find(image: &Image, name: &str) -> Result<Option<Self>, UnreadableState> {
         let defaults = image.configs.broker_default();
-        // Only checks that the value is readable.
-        OLD_PRODUCER_IDS.get(defaults)?;
         let mut values = Values::new();
         for family in [SETTINGS, SECRETS] {
             let settings = family.at(format_args!("{name}.")).all(defaults)?;
@@ -150,7 +138,7 @@ pub struct MirroredTopic {
     pub topic: Arc<Topic>,
     /// Its state.
     pub state: MirrorState,
-    /// Its id at the source. It is missing or outdated while the topic is starting.
+    /// Its id at the source. For an existing topic, the first update from there sets it.
     pub source_id: Option<TopicId>,
     /// Wall-clock time at which it became a mirror topic.
     pub since: Millis,
@@ -159,9 +147,10 @@ pub struct MirroredTopic {
     pub start_epoch: Option<LeaderEpoch>,
     /// Batches from this leader epoch on were written locally. `None` before the cutover.
     pub own_epoch: Option<LeaderEpoch>,
-    /// For each partition, the end offset that a planned cutover must preserve. Empty in an emergency
-    /// cutover.
-    pub drained_ends: Vec<Offset>,
+    /// See [`TopicMirror::has_own_retention`].
+    pub has_own_retention: bool,
+    /// See [`TopicMirror::is_in_doubt`].
+    pub is_in_doubt: bool,
     configs: Arc<ConfigValues>,
 }
 
@@ -170,16 +159,15 @@ impl MirroredTopic {
     pub fn find(image: &Image, mirror: &str, name: &str) -> Option<Self> {
         let configs = image.topic_config(name);
         let stored = TopicMirror::of(configs).filter(|it| it.name == mirror)?;
-        // Read the chunks in order, up to the first missing one.
-        let drained = (0..).map_while(|chunk| DRAINED.at(chunk).get(configs).transpose());
         Some(Self {
             topic: image.topic(name)?.clone(),
             state: stored.state,
             source_id: stored.source_id.and_then(|text| text.parse().ok()),
             since: Millis(stored.since),
             start_epoch: stored.start_epoch,
-            own_epoch: stored.own_epoch,
-            drained_ends: drained.collect::<Result<Vec<_>, _>>().ok()?.concat(),
+            own_epoch: finished_cutover(configs).map(|cutover| cutover.own_epoch),
+            has_own_retention: stored.has_own_retention,
+            is_in_doubt: stored.is_in_doubt,
             configs: configs.clone(),
         })
     }
@@ -198,7 +186,6 @@ impl MirroredTopic {
         for (_, configs) in image.configs.iter() {
             if TOPIC.get(configs)?.is_some_and(|topic_mirror| topic_mirror.name == mirror) {
                 CUTOVER.get(configs)?;
-                DRAINED.all(configs)?;
             }
         }
         Ok(())
@@ -213,15 +200,11 @@ impl MirroredTopic {
             .max(self.start_epoch.is_none().then_some(self.since))
     }
 
-    /// True if a log lacks records that the planned cutover must preserve. Transactions that look open in
-    /// such a log have already ended at the source, so they must not be aborted.
-    pub fn lacks_drained(&self, partition: i32, log_end: Offset) -> bool {
-        self.drained_ends.get(partition as usize).is_some_and(|end| *end > log_end)
-    }
-
-    /// Returns the operator's last consent for a partition.
-    pub fn consent(&self, partition: i32) -> Option<Consent> {
-        CONSENTS.at(partition).get(&self.configs).ok()?
+    /// True if the topic may hold the positions of Kafka Connect's source connectors, which must not be
+    /// copied ahead of the records that the connectors have written.
+    pub fn holds_positions(&self, settings: &crate::Settings) -> bool {
+        let is_compacted = self.configs.get("cleanup.policy").is_some_and(|policy| &**policy == "compact");
+        is_compacted && self.state.follows_source() && settings.position_topics.matches(&self.topic.name)
     }
 
     /// True if the source topic with this id is a different topic from the one that was mirrored.

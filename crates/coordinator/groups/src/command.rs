@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_state_machine::Marker;
-use ottla_types::{ApiError, ProducerEpoch, ProducerId, TopicId, TopicPartition, TopicPartitionId};
+use ottla_types::{ApiError, ProducerEpoch, ProducerId, TopicId, TopicPartitionId};
 
 use crate::{
     GroupsConfig, MetadataChange, Protocol,
@@ -76,14 +76,12 @@ pub enum OffsetsCommand {
     EndTransaction(EndTransaction),
     /// OffsetFetch (9).
     Fetch(OffsetFetch),
-    /// Reads all offsets of a group for a backup.
+    /// Reads all offsets of a group for a backup or a mirror.
     FetchForBackup(FetchBackupOffsets),
     /// OffsetDelete (47).
     Delete(OffsetDelete),
     /// Stores offsets from a mirror's source cluster.
     CommitMirrored(CommitMirroredOffsets),
-    /// Caps offsets at the log end offsets of mirrored partitions.
-    CapMirrored(CapMirroredOffsets),
 }
 
 /// Work that the driver performs without holding the shard's lock. The driver must submit the result as a
@@ -333,7 +331,8 @@ pub struct OffsetFetch {
 pub struct FetchBackupOffsets(pub Arc<str>);
 
 /// Stores the offsets that a group has committed in a mirror's source cluster. An offset that a client of
-/// this cluster has committed is not overwritten; its partition gets `GROUP_SUBSCRIBED_TO_TOPIC`.
+/// this cluster has committed is not overwritten; its partition gets `GROUP_SUBSCRIBED_TO_TOPIC`. A negative
+/// offset deletes the stored one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitMirroredOffsets {
     /// The offsets. The fields about members are ignored.
@@ -341,20 +340,6 @@ pub struct CommitMirroredOffsets {
     /// Wall-clock time in milliseconds at which the topics became mirror topics. Local commits from before
     /// that time are overwritten.
     pub since_ms: i64,
-}
-
-/// Lowers the offsets of a group that lie beyond the end of a mirrored partition, because the group would
-/// otherwise skip records that are produced later. Also renews the mirrored offsets of these partitions, so
-/// that they do not expire.
-///
-/// Fails with `UNSTABLE_OFFSET_COMMIT` while an open transaction has a new value for an offset that must be
-/// lowered. The other offsets are still lowered.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CapMirroredOffsets {
-    /// The group.
-    pub group_id: Arc<str>,
-    /// The highest valid offset of each partition.
-    pub ends: Arc<BTreeMap<TopicPartition, i64>>,
 }
 
 /// The partitions of one topic to look up.

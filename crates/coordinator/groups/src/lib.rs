@@ -38,10 +38,10 @@ mod types;
 pub use classic::Member;
 pub use cluster::{DeletedTopic, MetadataChange};
 pub use command::{
-    CapMirroredOffsets, ClassicCommand, ClassicTimer, Command, CommitMirroredOffsets, CommitPartition,
-    CommitTopic, Computation, DeleteGroup, DescribeGroup, EndTransaction, FetchBackupOffsets, FetchTopic,
-    Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups, OffsetCommit, OffsetDelete,
-    OffsetDeleteTopic, OffsetFetch, OffsetsCommand, SyncGroup, Timer, TxnOffsetCommit, Work,
+    ClassicCommand, ClassicTimer, Command, CommitMirroredOffsets, CommitPartition, CommitTopic, Computation,
+    DeleteGroup, DescribeGroup, EndTransaction, FetchBackupOffsets, FetchTopic, Heartbeat, JoinGroup,
+    LeaveGroup, LeavingMember, ListGroups, OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch,
+    OffsetsCommand, SyncGroup, Timer, TxnOffsetCommit, Work,
 };
 pub use config::{
     BoundedDefault, ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, ShareConfig, StreamsConfig,

@@ -175,7 +175,7 @@ impl OffsetTable {
                 offset: committed.offset,
                 leader_epoch: committed.leader_epoch,
                 metadata: committed.metadata.clone(),
-                committed_ms: Some(committed.commit_timestamp_ms),
+                client_commit_ms: (!committed.is_mirrored).then_some(committed.commit_timestamp_ms),
                 error: ErrorCode::NONE,
             },
             None => FetchedPartition::without_offset(partition, ErrorCode::NONE),

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use ottla_types::{ApiError, ErrorCode, TopicId};
 
 use crate::{
-    CapMirroredOffsets, ClassicCommand, Command, CommitMirroredOffsets, DeleteGroup, DescribeGroup,
-    DescribedGroup, EndTransaction, FetchBackupOffsets, GroupResponse, Groups, Heartbeat, JoinGroup,
-    JoinResult, LeaveGroup, LeaveResult, ListGroups, ListedGroup, OffsetCommit, OffsetCommitResult,
-    OffsetDelete, OffsetDeleteResult, OffsetFetch, OffsetFetchResult, OffsetsCommand, SyncGroup, SyncResult,
-    TxnOffsetCommit,
+    ClassicCommand, Command, CommitMirroredOffsets, DeleteGroup, DescribeGroup, DescribedGroup,
+    EndTransaction, FetchBackupOffsets, GroupResponse, Groups, Heartbeat, JoinGroup, JoinResult, LeaveGroup,
+    LeaveResult, ListGroups, ListedGroup, OffsetCommit, OffsetCommitResult, OffsetDelete, OffsetDeleteResult,
+    OffsetFetch, OffsetFetchResult, OffsetsCommand, SyncGroup, SyncResult, TxnOffsetCommit,
     consumer::{
         ConsumerCommand, ConsumerHeartbeat, ConsumerHeartbeatResult, DescribeConsumerGroup,
         DescribedConsumerGroup,
@@ -62,7 +61,6 @@ ottla_state_machine::core_requests! { Groups;
     FetchBackupOffsets => GroupResponse::OffsetFetch(OffsetFetchResult), |it| Command::Offsets(OffsetsCommand::FetchForBackup(it));
     OffsetDelete => GroupResponse::OffsetDelete(OffsetDeleteResult), |it| Command::Offsets(OffsetsCommand::Delete(it));
     CommitMirroredOffsets => GroupResponse::OffsetCommit(OffsetCommitResult), |it| Command::Offsets(OffsetsCommand::CommitMirrored(it));
-    CapMirroredOffsets => GroupResponse::Done(ErrorCode), |it| Command::Offsets(OffsetsCommand::CapMirrored(it));
     ListGroups => GroupResponse::List(Vec<ListedGroup>), |it| Command::List(it);
     DeleteGroup => GroupResponse::Done(ErrorCode), |it| Command::Delete(it);
 }

@@ -204,8 +204,8 @@ pub struct FetchedPartition {
     pub leader_epoch: i32,
     /// The committed metadata.
     pub metadata: Arc<str>,
-    /// Wall-clock time of the commit, in milliseconds. `None` if no offset is committed.
-    pub committed_ms: Option<i64>,
+    /// Wall-clock time of the commit in milliseconds. `None` without an offset, and for one from a mirror.
+    pub client_commit_ms: Option<i64>,
     /// `NONE` or `UNSTABLE_OFFSET_COMMIT`.
     pub error: ErrorCode,
 }
@@ -216,9 +216,9 @@ impl FetchedPartition {
         Self {
             partition,
             offset: INVALID_OFFSET,
+            client_commit_ms: None,
             leader_epoch: -1,
             metadata: Arc::from(""),
-            committed_ms: None,
             error,
         }
     }

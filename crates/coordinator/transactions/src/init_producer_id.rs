@@ -1,7 +1,7 @@
 //! InitProducerId: gives the producer of a transactional id a new epoch. Producers with earlier epochs are
 //! fenced (KIP-98, KIP-360).
 
-use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
+use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, is_old_producer_id};
 
 use crate::{
     InitProducerId, ProducerIds, State, Transaction,
@@ -61,8 +61,12 @@ impl Transaction {
             }
             _ => {
                 let last_epoch = if expected.is_some() { current } else { NO_EPOCH };
-                let producer =
-                    if self.is_exhausted() { (ids.take()?, 0) } else { (self.producer_id, current + 1) };
+                // An old id may collide with a mirrored one, so a new instance of the producer gets another.
+                // A running instance keeps its id, because it could not retry this request otherwise.
+                let is_replaceable =
+                    expected.is_none() && is_old_producer_id(self.producer_id) && !ids.is_old();
+                let needs_id = self.is_exhausted() || is_replaceable;
+                let producer = if needs_id { (ids.take()?, 0) } else { (self.producer_id, current + 1) };
                 Ok((producer, last_epoch))
             }
         }

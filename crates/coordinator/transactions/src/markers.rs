@@ -74,10 +74,7 @@ impl MarkerFailure {
             ),
             Self::Refused(broker, ErrorCode::NOT_ENOUGH_REPLICAS) => (
                 format!("its leader, broker {broker}, has too few in-sync replicas"),
-                "Start the brokers of its other replicas, or lower min.insync.replicas. The same error \
-                 occurs while mirroring of this topic is starting or stopping: check with \
-                 kafka-cluster-mirrors --describe."
-                    .to_owned(),
+                "Start the brokers of its other replicas, or lower min.insync.replicas.".to_owned(),
             ),
             Self::Refused(broker, error) => (
                 format!("its leader, broker {broker}, returned {}", error.name()),

@@ -2,7 +2,7 @@
 
 use std::{fmt, ops::Range, sync::OnceLock};
 
-use ottla_types::{ErrorCode, ProducerId};
+use ottla_types::{ErrorCode, ProducerId, is_old_producer_id};
 use parking_lot::Mutex;
 
 /// A block of unused producer ids. The controller allocates blocks to this broker. All transaction
@@ -32,6 +32,12 @@ impl ProducerIds {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.left.lock().is_empty()
+    }
+
+    /// True if the block has [old ids](is_old_producer_id), which a controller of Kafka allocates.
+    #[must_use]
+    pub fn is_old(&self) -> bool {
+        is_old_producer_id(self.left.lock().start)
     }
 
     /// Replaces the block.

@@ -92,7 +92,7 @@ pub struct Transaction {
     /// The producer id.
     pub producer_id: ProducerId,
     /// The producer id before the last transition. It differs from `producer_id` when the id was replaced
-    /// because its epochs were exhausted.
+    /// because it was old, or because its epochs were exhausted.
     pub previous_producer_id: ProducerId,
     /// The producer id to switch to after this transaction if the epochs are exhausted, otherwise -1.
     pub next_producer_id: ProducerId,

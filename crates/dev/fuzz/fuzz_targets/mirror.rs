@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_mirror_core::{Cursor, CursorParams, Progress, SourceLog};
+use ottla_mirror_core::{Cursor, CursorParams, Progress, SourceLog, SourceOffsets};
 use ottla_mirror_state::Settings;
 use ottla_records::{Batch, batches_lenient};
 use ottla_replica_core::MirroredLog;
@@ -38,18 +38,18 @@ fn with_checksums(input: &[u8]) -> Bytes {
 }
 
 fn accepted(end: i64, records: &Bytes) -> Vec<Batch> {
-    let terms = CursorParams {
+    let params = CursorParams {
         leader_epoch: 1000,
         start_epoch: None,
         tombstone_ms: None,
-        follows_deletions: true,
         complete_at: None,
-        consent: None,
+        holds_positions: false,
     };
     let source = SourceLog { start: 0, end, epoch_end: EpochEnd::UNKNOWN };
     let log = MirroredLog::default();
-    let mut cursor = Cursor::align(terms, &log, &source, &|_| Ok(None)).expect("it is blank");
-    cursor.accept(records, end, &mut Progress::default(), Millis(0)).batches
+    let mut progress = Progress::default();
+    let mut cursor = Cursor::align(params, &log, &source, &progress, &|_| Ok(None)).expect("it is blank");
+    cursor.accept(records, SourceOffsets { start: 0, stable: end, end }, &mut progress, Millis(0)).batches
 }
 
 fn store(batches: &[Batch]) {

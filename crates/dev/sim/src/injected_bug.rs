@@ -250,21 +250,20 @@ faults! {
     TakeSilentForDead = "take-silent-for-dead", by "steps-aside", with [blocks_ports];
     /// A mirror continues at its log end, and does not compare its log with the source's.
     SkipComparison = "skip-comparison", by "copy-is-prefix", with [mirrors, single];
-    /// A mirror removes the records that the source lacks, and does not wait for the operator.
-    AssumeConsent = "assume-consent", by "cuts-need-consent", with [mirrors, single];
-    /// Leaders accept writes as soon as a cutover begins.
-    WriteWhileStopping = "write-while-stopping", by "copy-refuses-writes", with [mirrors, single];
+    /// Leaders keep accepting writes after their topic has become a mirror topic.
+    WriteToMirror = "write-to-mirror", by "copy-refuses-writes", with [mirrors, single];
     /// A cutover writes no markers.
     SkipStopMarkers = "skip-stop-markers", by "switch-ends-transactions", with [mirrors, single];
-    /// A cutover does not reset the mirrored producers whose ids this cluster has also issued.
-    KeepCopiedProducers = "keep-copied-producers", by "producer-known", with [mirrors, single];
+    /// Both clusters issue the same producer ids.
+    CountProducerIdsFromZero = "count-producer-ids-from-zero", by "producer-known", with [mirrors, single];
     /// A planned cutover does not wait for the mirror to catch up.
     SkipDrain = "skip-drain", by "planned-switch-is-exact", with [mirrors, single];
     /// A coordinator reports a group as ready, but stores none of the source's offsets.
     SkipOffsets = "skip-offsets", by "planned-switch-keeps-offsets", with [mirrors, single];
-    /// A coordinator stores offsets beyond the end of the mirrored partition, and the cutover does not lower
-    /// them.
+    /// A coordinator stores offsets beyond the end of the mirrored partition.
     KeepHighOffsets = "keep-high-offsets", by "groups-skip-nothing", with [mirrors, single];
+    /// A coordinator stores offsets before the output for their input is mirrored.
+    CopyOffsetsBeforeOutput = "copy-offsets-before-output", by "output-precedes-offsets", with [mirrors, single];
 }
 
 impl InjectedBug {

@@ -49,7 +49,7 @@ pub(crate) enum MirrorEvent {
     Copied(Offset),
     /// A client or a coordinator of this cluster has appended a batch.
     Written { is_marker: bool },
-    /// The mirror truncates these records and gaps from the log.
+    /// The mirror replaces the log, which has these records and gaps, by an empty one.
     Truncated(Vec<(Offset, RecordId)>),
 }
 
@@ -62,8 +62,8 @@ pub struct MirrorCounts {
     pub planned: usize,
     /// Emergency cutovers.
     pub emergencies: usize,
-    /// Truncations that the operator approved.
-    pub truncations: usize,
+    /// Topics that the operator has set aside, so that they are copied anew.
+    pub new_copies: usize,
     /// Committed offsets that were compared after a planned cutover.
     pub offsets: usize,
 }

@@ -119,9 +119,7 @@ impl Replica {
             });
         }
         self.publish(env, log, &effects);
-        if let Some(cutover) = self.partition.unmarked_cutover() {
-            self.end_copy(env, log, cutover.old_producer_id_limit);
-        }
+        self.end_copy(env, log);
     }
 
     /// Tells the oracle which records are about to be removed, and then lets the core change the log.

@@ -30,7 +30,7 @@ const QUICK: &[InjectedBug] = &[
     InjectedBug::TrustStartedCopy,
     InjectedBug::MoveToOneReplica,
     InjectedBug::TakeSilentForDead,
-    InjectedBug::AssumeConsent,
+    InjectedBug::WriteToMirror,
 ];
 
 /// Returns an error text if no seed exposes the bug, or if the control run without the bug fails too.

@@ -13,23 +13,27 @@
 //! 4. After the append, [`Cursor::confirm`] updates the partition's [`Progress`], from which its lag is
 //!    reported.
 //!
-//! A check that fails returns a [`MirrorProblem`]. If continuing would lose records, the partition stays
-//! failed until the operator gives a [`Consent`] to truncate or skip them (`kafka-cluster-mirrors
-//! --recover`).
+//! Deletions at the source never stop the copy, which continues after a gap in the offsets. If the logs
+//! differ, the partition fails with a [`MirrorProblem`], and its log stays as it is.
+
+use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_mirror_state::{Consent, MAX_SOURCE_EPOCH};
-use ottla_records::{Batch, BatchHeader, Codec, batches_lenient};
+use ottla_mirror_state::MAX_SOURCE_EPOCH;
+use ottla_records::{Batch, BatchBuilder, BatchHeader, Codec, batches_lenient};
 use ottla_replica_core::MirroredLog;
 use ottla_storage_core::EpochEnd;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use crate::{MirrorProblem, Progress};
+use crate::{MirrorProblem, Progress, SourceOffsets};
 
 /// Position of the magic byte, which is the same in all batch formats.
 const MAGIC_AT: usize = 16;
 /// Highest offset accepted from a source. A higher one could overflow later, and is treated as corruption.
 const MAX_OFFSET: Offset = Offset::MAX / 2;
+/// Maximum number of leader epochs in a log. Replicas keep them in memory, and a source could begin one with
+/// each batch. The partition fails at the next one.
+const MAX_EPOCHS: usize = 50_000;
 
 /// Reads the header of the first local batch that ends at an offset or later.
 type BatchAt<'a> = dyn Fn(Offset) -> Result<Option<BatchHeader>, MirrorProblem> + 'a;
@@ -68,29 +72,24 @@ pub struct CursorParams {
     pub leader_epoch: LeaderEpoch,
     /// The leader epoch in which the topic became a mirror topic, if it was writable in this cluster before.
     pub start_epoch: Option<LeaderEpoch>,
-    /// `delete.retention.ms`, if the topic is compacted.
+    /// `delete.retention.ms`, if the topic is compacted and not yet [in doubt](crate::DOUBT).
     pub tombstone_ms: Option<i64>,
-    /// True if records that the source deletes are deleted here, too.
-    pub follows_deletions: bool,
-    /// The last time, according to the metadata, at which the log had every tombstone of the source. See
+    /// The last time, according to the metadata, at which the log had every tombstone of the source. It is
+    /// `None` until a formerly writable topic has caught up. See
     /// [`MirroredTopic::complete_at`](ottla_mirror_state::stored::MirroredTopic::complete_at).
     pub complete_at: Option<Millis>,
-    /// The operator's last consent to truncate or skip records (`--recover`).
-    pub consent: Option<Consent>,
-}
-
-impl CursorParams {
-    /// True if the operator has consented to skip all offsets before `end`.
-    fn may_skip(&self, end: Offset) -> bool {
-        matches!(self.consent, Some(Consent::Skip(to)) if end <= to)
-    }
+    /// True if batches from [`Progress::position_limit`] on must wait.
+    pub holds_positions: bool,
 }
 
 /// The changes to apply to the local log after one fetch response.
 #[derive(Debug, Default)]
 pub struct AcceptedBatches {
-    /// First replace the log by an empty one at this offset.
+    /// First move the empty log to this offset.
     pub start: Option<Offset>,
+    /// The offsets that the source has deleted before they were copied. They may have included the markers of
+    /// the open transactions, so these must be aborted first.
+    pub skipped: Option<Range<Offset>>,
     /// Then append these.
     pub batches: Vec<Batch>,
     /// The reason why the remaining batches were rejected. It invalidates the cursor.
@@ -109,18 +108,20 @@ pub struct Cursor {
     /// Next offset that is needed from the source.
     next_offset: Offset,
     last_epoch: LeaderEpoch,
+    epoch_count: usize,
     last_timestamp: Option<Millis>,
-    source_end: Offset,
+    source: SourceOffsets,
     /// The last common batch, until it has been fetched again from the source and compared.
     to_compare: Option<BatchHeader>,
-    /// Set if the local log continues beyond the fork. It is reported only if `to_compare` turns out to
-    /// match, because a mismatch is the more serious problem: the source then has a different log altogether.
-    divergence: Option<MirrorProblem>,
-    /// True if the log has nothing to keep, so that it may be reset to start at any offset.
-    may_reset: bool,
+    /// The offset up to which both logs have the same leader epochs.
+    fork: Offset,
+    /// True if the log is empty, so that it may be moved to a later offset.
+    is_empty: bool,
     /// True if the log is empty, but its leader epochs end with one that the source does not confirm. The log
     /// must then be reset even if its offset is right, because only a reset removes that epoch.
     has_own_epoch: bool,
+    /// First offset of the batch that has last had to wait for [`Progress::position_limit`].
+    held_at: Option<Offset>,
 }
 
 impl Cursor {
@@ -133,47 +134,52 @@ impl Cursor {
         params: CursorParams,
         local: &MirroredLog,
         source: &SourceLog,
+        progress: &Progress,
         batch_at: &BatchAt<'_>,
     ) -> Result<Self, MirrorProblem> {
-        if local.needs_epoch {
-            return Err(MirrorProblem::NeedsEpoch(params.leader_epoch));
-        }
         if ![0, source.start, source.end, MAX_OFFSET].is_sorted() {
             return Err(MirrorProblem::Waiting("the source has reported invalid offsets".to_owned()));
         }
         let fork = find_fork(local, source)?;
-        check_comparable(&params, local, source, fork)?;
         let last_epoch = local.last_epoch();
-        let divergence =
-            (fork < local.end).then_some(MirrorProblem::Diverged { fork, end: local.end, epoch: last_epoch });
+        let is_empty = local.start == local.end;
         let last_common = if fork > local.start { batch_at(fork - 1)? } else { None };
         // The last batch before the fork can only be compared if the source still has its last offset.
         let to_compare =
-            last_common.filter(|last_common| (source.start..fork).contains(&last_common.last_offset()));
-        // Equal logs have equal batch boundaries, so the fork cannot lie inside a local batch.
-        if last_common
-            .is_some_and(|last_common| last_common.base_offset < fork && fork < last_common.next_offset())
-        {
+            last_common.filter(|it| it.records_count > 0 && (source.start..fork).contains(&it.last_offset()));
+        // A topic that was writable here may have records that the source never had, until some leader has
+        // found that the logs agree, or has copied a batch with a later epoch.
+        let is_established = progress.source_start.is_some() || params.complete_at.is_some();
+        let may_be_own = !is_established && params.start_epoch.is_some_and(|start| last_epoch <= start);
+        // A purge by Kafka Streams can leave only the marker of the last transaction.
+        let has_records =
+            !is_empty && !last_common.is_some_and(|it| it.is_control() && it.base_offset <= local.start);
+        // A log forgets the epochs of its deleted records, so the logs may have diverged anywhere before the
+        // source's start.
+        let is_comparable = to_compare.is_some() || (fork > source.start && source.epoch_end.end_offset >= 0);
+        if may_be_own && has_records && !is_comparable {
+            return Err(MirrorProblem::Differs(local.start));
+        }
+        // If there is a batch to compare, a divergence is reported only after that, because a mismatch shows
+        // that the logs differ even before the fork.
+        if fork < local.end && to_compare.is_none() {
             return Err(MirrorProblem::Differs(fork));
         }
-        // Without a batch to compare first, a divergence is reported immediately.
-        if let (Some(divergence), None) = (&divergence, to_compare) {
-            return Err(divergence.clone());
-        }
-        // The log is empty, and the source has responded with an epoch below the last local one.
-        let has_own_epoch = local.start == local.end && (0..last_epoch).contains(&source.epoch_end.epoch);
+        let has_own_epoch = is_empty && (0..last_epoch).contains(&source.epoch_end.epoch);
         Ok(Self {
             params,
             log_end: local.end,
             initial_log_end: local.end,
             next_offset: local.end.max(source.start),
             last_epoch: if has_own_epoch { -1 } else { last_epoch },
+            epoch_count: local.epochs.entries().len(),
             last_timestamp: last_common.map(|last_common| Millis(last_common.max_timestamp)),
-            source_end: source.end,
+            source: SourceOffsets { start: source.start, stable: 0, end: source.end },
             to_compare,
-            divergence,
-            may_reset: may_reset_log(&params, local, source)? || has_own_epoch,
+            fork,
+            is_empty,
             has_own_epoch,
+            held_at: None,
         })
     }
 
@@ -192,6 +198,11 @@ impl Cursor {
         self.to_compare.map_or(self.next_offset, |last| last.last_offset())
     }
 
+    /// True if the next batch still has to wait, so that a fetch is of no use.
+    pub fn is_held(&self, progress: &Progress) -> bool {
+        self.held_at.is_some_and(|offset| offset >= progress.position_limit.max(self.next_offset))
+    }
+
     /// Returns the end that the local log must have.
     pub fn log_end(&self) -> Offset {
         self.log_end
@@ -202,42 +213,46 @@ impl Cursor {
     pub fn accept(
         &mut self,
         records: &Bytes,
-        source_end: Offset,
+        source: SourceOffsets,
         progress: &mut Progress,
         now: Millis,
     ) -> AcceptedBatches {
-        self.source_end = source_end.clamp(0, MAX_OFFSET);
+        self.source.end = source.end.clamp(0, MAX_OFFSET);
+        self.source.stable = source.stable.min(self.source.end);
         progress.last_timestamp = self.last_timestamp;
-        if self.may_reset {
+        let requested_offset = self.next_offset;
+        // No tombstone can be missing if the log has no record that the source still has.
+        if self.is_empty || requested_offset > self.log_end {
             progress.found_empty_at = Some(now);
         }
-        // The source keeps a tombstone for only `tombstone_ms` after it has removed the key's earlier
-        // records, so a mirror that was behind for longer may have missed one. `since` is the last time at
-        // which none was missing, because the log was caught up or empty.
-        let since = progress
-            .complete_at()
-            .map(|(_, time)| time)
-            .max(progress.found_empty_at)
-            .max(self.params.complete_at);
-        let may_have_missed_tombstone =
-            self.params.tombstone_ms.is_some_and(|ms| since.is_none_or(|at| now.since(at) > ms));
-        let requested_offset = self.next_offset;
         let mut accepted = AcceptedBatches::default();
+        let may_miss_tombstone = self.may_miss_tombstone(progress, now);
+        let limit = if self.params.holds_positions { progress.position_limit } else { Offset::MAX };
         accepted.problem =
-            self.validate_batches(records, may_have_missed_tombstone, &mut accepted.batches).err();
+            self.validate_batches(records, may_miss_tombstone, limit, &mut accepted.batches).err();
+        // The source would have rejected a fetch below its start, so a higher start is invalid.
+        if (0..=self.fetch_offset()).contains(&source.start) {
+            self.source.start = source.start;
+        }
         let first = accepted.batches.first().map(|batch| batch.header.base_offset);
         // An empty response below the source's end offset may only mean that its read from remote storage is
         // slow.
-        if self.may_reset && (first.is_some() || requested_offset == self.source_end) {
+        if first.is_some() || requested_offset == self.source.end {
             let start = first.map_or(requested_offset, |first| first.min(requested_offset));
-            // Reset the log if it must begin at another offset, or to remove an epoch that the source lacks.
-            accepted.start =
-                (std::mem::take(&mut self.has_own_epoch) || start != self.log_end).then_some(start);
-            self.log_end = start;
-            self.may_reset = first.is_none();
-        }
-        if let Some(last) = accepted.batches.last() {
-            self.log_end = last.header.next_offset();
+            let has_gap = start > self.log_end;
+            progress.gaps += u64::from(has_gap);
+            // The first copy begins at the source's start, which skips nothing.
+            let is_first_copy = self.log_end == 0 && progress.complete_at().is_none();
+            accepted.skipped = (has_gap && !is_first_copy).then_some(self.log_end..start);
+            if self.is_empty {
+                accepted.start = (std::mem::take(&mut self.has_own_epoch) || has_gap).then_some(start);
+                self.is_empty = first.is_none();
+            } else if has_gap && first.is_none() {
+                // The source has no record left. An empty batch gives the log the same end.
+                let empty = BatchBuilder::new(start - 1).leader_epoch(self.last_epoch.max(0)).build();
+                accepted.batches.extend(Batch::parse(&empty, 0));
+            }
+            self.log_end = accepted.batches.last().map_or(start, |last| last.header.next_offset());
         }
         accepted
     }
@@ -248,99 +263,125 @@ impl Cursor {
         // that caused it may arrive only with the next response.
         let may_fail_again = progress.problem.as_ref().is_some_and(MirrorProblem::is_failure)
             && self.log_end == self.initial_log_end
-            && self.log_end < self.source_end;
+            && self.log_end < self.source.end;
         if self.to_compare.is_none() && !may_fail_again {
             progress.last_timestamp = self.last_timestamp;
-            progress.record_reached(self.log_end, self.source_end.max(self.log_end), now);
+            let source = SourceOffsets { end: self.source.end.max(self.log_end), ..self.source };
+            progress.record_reached(self.log_end, source, now);
         }
     }
 
+    /// True if the mirror has been behind for longer than the source keeps a tombstone.
+    fn may_miss_tombstone(&self, progress: &Progress, now: Millis) -> bool {
+        // After a failback, no time is stored yet. But the source has received the next records after the
+        // last local one, so its timestamp is the best estimate.
+        let stored = self.params.complete_at.or(self.last_timestamp.filter(|time| *time <= now));
+        let since = progress.complete_at().map(|(_, time)| time).max(progress.found_empty_at).max(stored);
+        self.params.tombstone_ms.is_some_and(|ms| since.is_none_or(|at| now.since(at) > ms))
+    }
+
     /// Validates the fetched batches in order, and adds them to `batches` until one is rejected. If
-    /// `may_have_missed_tombstone` is true, the mirror may have missed a tombstone, so offsets that
-    /// compaction has removed are an error unless the operator has consented to skip them.
+    /// `may_miss_tombstone` is true, nothing after a compacted offset is accepted until the doubt is stored.
     fn validate_batches(
         &mut self,
         records: &Bytes,
-        may_have_missed_tombstone: bool,
+        may_miss_tombstone: bool,
+        limit: Offset,
         batches: &mut Vec<Batch>,
     ) -> Result<(), MirrorProblem> {
         if records.get(MAGIC_AT).is_some_and(|magic| *magic < 2) {
-            return Err(MirrorProblem::OldFormat(self.fetch_offset()));
+            let reason = "has a format older than Kafka 0.11".to_owned();
+            return Err(MirrorProblem::Unsupported(self.fetch_offset(), reason));
         }
         for batch in batches_lenient(records.clone()) {
             let checked = batch.and_then(|it| it.verify_crc().and_then(|()| it.compression()).map(|_| it));
-            let batch =
+            let mut batch =
                 checked.map_err(|error| MirrorProblem::Corrupt(self.fetch_offset(), error.to_string()))?;
+            // Replicas need a leader epoch to compare their logs. The checksum does not cover it.
+            if batch.header.partition_leader_epoch == -1 {
+                batch.header.partition_leader_epoch = self.last_epoch.max(0);
+            }
             let header = &batch.header;
             if let Some(last) = self.to_compare.take()
                 && self.compare_last_common_batch(&last, header)?
             {
                 continue;
             }
-            if let Err(reason) = self.check_order(header, self.may_reset && batches.is_empty()) {
+            // Equal logs have equal batch boundaries.
+            if self.is_empty && (0..self.log_end).contains(&header.base_offset) {
+                return Err(MirrorProblem::Differs(self.log_end));
+            }
+            let previous_end = batches.last().map_or(self.log_end, |previous| previous.header.next_offset());
+            if let Err(reason) = self.check_header(header, previous_end) {
                 // The CRC covers neither offset nor epoch, so the previous batch may be the corrupt one.
                 let suspect = batches.pop().map_or(self.next_offset, |previous| previous.header.base_offset);
                 return Err(MirrorProblem::Corrupt(suspect, reason.to_owned()));
             }
-            // Offsets are missing either before the batch or inside it.
-            let has_gap =
-                header.base_offset > self.next_offset || header.records_count <= header.last_offset_delta;
-            if may_have_missed_tombstone && has_gap && !self.params.may_skip(self.next_offset + 1) {
-                return Err(MirrorProblem::Compacted {
-                    offset: self.next_offset,
-                    source_end: self.source_end,
-                });
+            if header.base_offset >= limit {
+                self.held_at = Some(header.base_offset);
+                break;
             }
-            if header.partition_leader_epoch >= self.params.leader_epoch {
-                return Err(MirrorProblem::NeedsEpoch(header.partition_leader_epoch));
+            if may_miss_tombstone && (header.base_offset > self.next_offset || lacks_records(header)) {
+                return Err(MirrorProblem::NeedsDoubt);
             }
+            self.enter_epoch(header)?;
             self.next_offset = header.next_offset();
-            self.last_epoch = header.partition_leader_epoch;
             self.last_timestamp = Some(Millis(header.max_timestamp));
             batches.push(batch);
         }
         Ok(())
     }
 
+    /// Makes the leader epoch of a batch the last one of the log.
+    fn enter_epoch(&mut self, header: &BatchHeader) -> Result<(), MirrorProblem> {
+        let epoch = header.partition_leader_epoch;
+        if epoch >= self.params.leader_epoch {
+            return Err(MirrorProblem::NeedsEpoch(epoch));
+        }
+        self.epoch_count += usize::from(std::mem::replace(&mut self.last_epoch, epoch) != epoch);
+        if self.epoch_count > MAX_EPOCHS {
+            let reason = format!("would give the log more than {MAX_EPOCHS} leader epochs");
+            return Err(MirrorProblem::Unsupported(header.base_offset, reason));
+        }
+        Ok(())
+    }
+
     /// Compares the last common batch with the first fetched one. Returns true if they are the same batch,
-    /// and false if compaction has removed it from the source. Fails if they differ, or if the logs diverge
-    /// after it.
+    /// and false if the source has removed it. Fails if they differ, or if the logs diverge after it.
     fn compare_last_common_batch(
-        &mut self,
+        &self,
         ours: &BatchHeader,
         theirs: &BatchHeader,
     ) -> Result<bool, MirrorProblem> {
-        let is_compacted = self.params.tombstone_ms.is_some();
+        // The CRCs may differ for a harmless reason: either side has compacted the batch, or has restored it
+        // from a backup, which removes the producer id.
+        let is_compacted = |it: &BatchHeader| lacks_records(it) || it.delete_horizon().is_some();
+        let shape = |it: &BatchHeader| (it.batch_length, it.max_timestamp);
+        let is_restored = ours.has_producer_id() != theirs.has_producer_id() && shape(ours) == shape(theirs);
         let position = |it: &BatchHeader| (it.last_offset(), it.partition_leader_epoch);
-        // The CRCs of a compacted topic may differ for a harmless reason: compaction removes records or sets
-        // a delete horizon, and a backup also removes the producer id. Each of these changes the `shape`.
-        let shape = |it: &BatchHeader| (it.records_count, it.delete_horizon(), it.has_producer_id());
-        let is_rewritten = is_compacted && shape(ours) != shape(theirs);
-        let is_same = position(ours) == position(theirs) && (ours.crc == theirs.crc || is_rewritten);
-        let is_removed = is_compacted && theirs.base_offset > ours.last_offset();
-        if !is_same && !is_removed {
-            return Err(MirrorProblem::Differs(ours.next_offset()));
+        let is_same = position(ours) == position(theirs)
+            && (ours.crc == theirs.crc || is_compacted(ours) || is_compacted(theirs) || is_restored);
+        if !is_same && theirs.base_offset <= ours.last_offset() {
+            return Err(MirrorProblem::Differs(0));
         }
-        self.divergence.take().map_or(Ok(is_same), Err)
+        if self.fork < self.log_end { Err(MirrorProblem::Differs(self.fork)) } else { Ok(is_same) }
     }
 
-    /// Checks that a batch continues the log's offsets and leader epochs, and is not a compressed marker.
-    /// `is_first` is true for the first batch of a log, which may begin before the requested offset if
-    /// DeleteRecords has removed a part of it.
-    fn check_order(&self, header: &BatchHeader, is_first: bool) -> Result<(), &'static str> {
-        let base = header.base_offset;
-        let lowest = if is_first { 0 } else { self.next_offset };
+    /// Checks that a batch continues the log's offsets and leader epochs, and that its header is plausible.
+    /// It may begin before the requested offset, if DeleteRecords has removed a part of it, but not before
+    /// `previous_end`.
+    fn check_header(&self, header: &BatchHeader, previous_end: Offset) -> Result<(), &'static str> {
         // The source reads its high watermark before it reads the batches, so batches may lie beyond it. Only
         // a batch that follows a gap must not start above it.
-        let highest = self.next_offset.max(self.source_end).min(MAX_OFFSET);
-        if !(lowest..=highest).contains(&base)
+        let highest = self.next_offset.max(self.source.end).min(MAX_OFFSET);
+        if !(previous_end..=highest).contains(&header.base_offset)
             || header.last_offset_delta < 0
             || header.last_offset() < self.next_offset
         {
             Err("the offsets are out of order")
-        } else if header.partition_leader_epoch < 0 {
-            Err("it has no leader epoch, so replicas could not compare their logs")
-        } else if !(self.last_epoch..=MAX_SOURCE_EPOCH).contains(&header.partition_leader_epoch) {
+        } else if !(0..=i64::from(header.last_offset_delta) + 1).contains(&header.records_count.into()) {
+            Err("its record count does not fit its offsets")
+        } else if !(self.last_epoch.max(0)..=MAX_SOURCE_EPOCH).contains(&header.partition_leader_epoch) {
             Err("the leader epochs are out of order")
         } else if header.is_control() && header.compression() != Ok(Codec::None) {
             Err("a marker is compressed")
@@ -350,70 +391,25 @@ impl Cursor {
     }
 }
 
+/// True if compaction has removed records from a batch.
+fn lacks_records(header: &BatchHeader) -> bool {
+    header.records_count <= header.last_offset_delta
+}
+
 /// Returns the fork: the offset up to which both logs have the same leader epochs (KIP-279).
 fn find_fork(local: &MirroredLog, source: &SourceLog) -> Result<Offset, MirrorProblem> {
     let theirs = source.epoch_end;
     let ours = local.epochs.end_of(theirs.epoch, local.end);
     if ours == EpochEnd::UNKNOWN || theirs.end_offset < 0 {
-        return if source.end < local.end { Err(MirrorProblem::Differs(local.end)) } else { Ok(local.end) };
+        return Ok(local.end.min(source.end));
     }
-    match ours.end_offset.min(theirs.end_offset) {
-        fork if fork < local.start => Err(MirrorProblem::Differs(local.start)),
-        fork if source.end < fork => {
-            Err(MirrorProblem::Waiting("the source's high watermark is behind the mirrored log".to_owned()))
-        }
-        fork => Ok(fork),
+    let fork = ours.end_offset.min(theirs.end_offset);
+    if source.end < fork {
+        return Err(MirrorProblem::Waiting(
+            "the source's high watermark is behind the mirrored log".to_owned(),
+        ));
     }
-}
-
-/// Checks that following the source's deletions cannot remove records that only this cluster ever had, as is
-/// possible if the topic was writable here before it was mirrored.
-///
-/// A log forgets the epochs of its deleted records, so if `fork` is not after the source's log start offset,
-/// the logs may have diverged anywhere before it.
-fn check_comparable(
-    params: &CursorParams,
-    local: &MirroredLog,
-    source: &SourceLog,
-    fork: Offset,
-) -> Result<(), MirrorProblem> {
-    let epoch = local.last_epoch();
-    // No mirrored batch with a later epoch follows the records from the time when the topic was writable
-    // here.
-    let may_be_own = params.start_epoch.is_some_and(|start| epoch <= start) && local.start < fork;
-    // The source has deleted all records that the comparison of the epochs covers.
-    let is_hidden = fork.max(source.epoch_end.end_offset) <= source.start;
-    if params.follows_deletions && may_be_own && is_hidden && !params.may_skip(local.end) {
-        return Err(MirrorProblem::Uncompared {
-            fork: local.start,
-            end: local.end,
-            epoch,
-            start: source.start,
-        });
-    }
-    Ok(())
-}
-
-/// True if the local log may be replaced by an empty one that begins at the source's log start offset.
-///
-/// A blank log may always be replaced. Otherwise the question only arises if the source has deleted records
-/// that were not copied yet. Such a gap is an error unless the operator has consented to skip it. With that
-/// consent, the log is replaced if local retention follows the source's.
-fn may_reset_log(
-    params: &CursorParams,
-    local: &MirroredLog,
-    source: &SourceLog,
-) -> Result<bool, MirrorProblem> {
-    let is_blank = local.start == local.end && local.epochs.latest().is_none();
-    if is_blank || source.start <= local.end {
-        Ok(is_blank)
-    } else if local.has_open_transactions && !params.follows_deletions {
-        Err(MirrorProblem::TransactionMarkerLost(local.end))
-    } else if params.may_skip(local.end + 1) {
-        Ok(params.follows_deletions)
-    } else {
-        Err(MirrorProblem::Expired { end: local.end, start: source.start })
-    }
+    Ok(fork)
 }
 
 #[cfg(test)]

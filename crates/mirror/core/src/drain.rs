@@ -11,15 +11,25 @@
 //! committed offsets are the same as in an earlier round that ended at least `QUIET_MS` before this one
 //! began.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::{Millis, MirrorState, NodeId, Offset};
+use ottla_types::{FirstFew, Millis, MirrorState, NodeId, Offset};
 
-use crate::{GroupState, GroupStatus, PartitionStatus, Status};
+use crate::{GroupState, Note, PartitionStatus, Status};
 
 /// Milliseconds for which the source must not change. A producer that writes less often is only detected
 /// after the cutover.
 const QUIET_MS: i64 = 1_000;
+/// Milliseconds for which a topic or a group that has changed at the source is named as an obstacle.
+const RECENT_MS: i64 = 5_000;
+/// Maximum number of reasons in one message. Further ones appear when these are gone.
+const MAX_REASONS: usize = 10;
+const CHANGING: &str = "still changing at the source. Stop the producers and consumers there, or add the \
+    topic to topics.exclude if you do not need it";
+const HAS_MEMBERS: &str = "it still has members at the source. Stop them and wait for their session \
+    timeout, or add --accept groups";
+const OPEN_TRANSACTION: &str = "a transaction is open at the source. If it never ends, abort it there with \
+                                kafka-transactions";
 
 /// The metadata on which all brokers of the source must agree before its end offsets are trusted.
 ///
@@ -57,101 +67,144 @@ pub struct DrainRound {
 }
 
 impl DrainRound {
-    /// Checks that this round found all topics, records and offsets copied. The error is the first obstacle.
-    fn check(&self) -> Result<(), String> {
-        // Report failed partitions first, because their messages include a remedy, whereas the errors in
-        // `notes` may only be their consequences.
-        for (topic, _, index, partition) in self.logs.partitions() {
-            if let Some(failure) = partition.and_then(|it| it.problem.as_ref()).filter(|it| it.is_failure()) {
-                return Err(format!("{topic}-{index}: {failure}"));
-            }
-        }
-        let mut notes = self.topics.notes.iter().chain(&self.offsets.notes).chain(&self.logs.notes);
-        if let Some(note) = notes.find(|note| note.is_error) {
-            return Err(note.text.clone());
-        }
+    /// Returns the notes of all responses.
+    pub fn notes(&self) -> impl Iterator<Item = &Note> {
+        self.topics.notes.iter().chain(&self.offsets.notes).chain(&self.logs.notes)
+    }
+
+    /// Returns everything that this round found missing, each as a reason and the affected object.
+    fn obstacles(&self, accepts_members: bool) -> BTreeSet<(String, String)> {
+        // The warnings about offsets say why a group stays behind.
+        let is_behind = self.offsets.groups.iter().any(|group| group.state == GroupState::Behind);
+        let is_cause = |note: &&Note| note.is_error || (is_behind && self.offsets.notes.contains(*note));
+        let errors = self.notes().filter(is_cause).map(|note| {
+            (
+                note.message().to_owned(),
+                note.topic.as_ref().map_or("the mirror".into(), |it| format!("topic {it}")),
+            )
+        });
+        let mut obstacles = BTreeSet::from_iter(errors);
         // Check the partitions of both responses, because the broker that has just added a topic or a
         // partition may still be the only one that knows about it.
-        for (topic, state, index, _) in self.topics.partitions().chain(self.logs.partitions()) {
-            let checked = match state {
-                MirrorState::Starting => Err("the topic is not mirrored yet. See --describe".to_owned()),
-                MirrorState::Mirroring => check_partition(self.logs.partition(topic, index)),
-                MirrorState::Paused => Err("the topic is paused. Use --resume".to_owned()),
-                MirrorState::Stopping | MirrorState::Stopped => Ok(()),
-            };
-            checked.map_err(|reason| format!("{topic}-{index}: {reason}"))?;
+        for status in [&self.topics, &self.logs] {
+            for (topic, index, _) in status.copied_partitions() {
+                let checked = match status.topics[topic].state() {
+                    MirrorState::Paused => Err("the topic is paused. Use --resume".to_owned()),
+                    _ => check_partition(self.logs.partition(topic, index)),
+                };
+                obstacles.extend(checked.err().map(|reason| (reason, format!("{topic}-{index}"))));
+            }
         }
         if !self.offsets.covers_all_groups() {
-            return Err("a group coordinator of this cluster has not answered".to_owned());
+            obstacles.insert(("it has not answered".into(), "a group coordinator of this cluster".into()));
         }
-        self.offsets.groups.iter().try_for_each(|GroupStatus { group, topic, state, .. }| match state {
-            GroupState::Ready | GroupState::Local => Ok(()),
-            GroupState::Active => {
-                Err(format!("group {group} still reads {topic} at the source. Stop its members"))
-            }
-            GroupState::Behind => Err(format!("the offsets of group {group} in {topic} are not copied yet")),
-        })
+        for group in &self.offsets.groups {
+            let reason = match group.state {
+                _ if group.has_members && !accepts_members => HAS_MEMBERS,
+                GroupState::Behind => "its offsets are not copied yet",
+                _ => continue,
+            };
+            obstacles.insert((reason.to_owned(), format!("group {}", group.group.escape_debug())));
+        }
+        obstacles
+    }
+
+    /// Returns the source's offsets by topic and by group.
+    fn source_offsets(&self) -> BTreeMap<String, Vec<Offset>> {
+        let mut offsets = BTreeMap::<_, Vec<_>>::new();
+        for (name, topic) in self.logs.copied_topics() {
+            let ends =
+                topic.partitions.iter().flatten().map(|it| it.offset.max(it.source_offset.unwrap_or(0)));
+            offsets.insert(format!("topic {name}"), ends.collect());
+        }
+        for group in &self.offsets.groups {
+            offsets
+                .entry(format!("group {}", group.group.escape_debug()))
+                .or_default()
+                .push(group.offset_sum);
+        }
+        offsets
     }
 }
 
 fn check_partition(partition: Option<&PartitionStatus>) -> Result<(), String> {
-    Err(match partition.ok_or("its leader in this cluster has not answered")? {
-        PartitionStatus { problem: Some(problem), .. } => problem.to_string(),
-        PartitionStatus { lag: Some(lag @ 1..), .. } => format!("{lag} records are not copied yet"),
-        PartitionStatus { has_open_transactions: true, .. } => {
-            "a transaction is open at the source".to_owned()
-        }
+    let reason = match partition.ok_or("its leader in this cluster has not answered")? {
+        PartitionStatus { problem: Some(problem), .. } => return Err(problem.to_string()),
+        PartitionStatus { lag: Some(1..), .. } => "some records are not copied yet",
+        PartitionStatus { has_open_transactions: true, .. } => OPEN_TRANSACTION,
         PartitionStatus { is_complete: false, .. } => {
-            "the source or a replica has not confirmed the end".to_owned()
+            "the source or min.insync.replicas have not confirmed the end"
+        }
+        it if it.follows_start && it.source_start > Some(it.log_start) => {
+            "its log start has not followed yet"
         }
         _ => return Ok(()),
-    })
+    };
+    Err(reason.to_owned())
 }
 
 /// Tracks across the rounds of one planned cutover for how long the source has been unchanged.
 #[derive(Debug, Default)]
 pub struct Drain {
-    /// The end offsets and the groups of the last round, and the time at which the first round with these
-    /// values ended. `None` if the last round found something missing.
-    quiet: Option<(Vec<Offset>, Vec<GroupStatus>, Millis)>,
+    accepts_members: bool,
+    /// The source's offsets in the last round.
+    offsets: BTreeMap<String, Vec<Offset>>,
+    /// When each topic and group was last seen to change.
+    changed_at: BTreeMap<String, Millis>,
+    /// The time at which the first complete round with these offsets ended. `None` if the last round found
+    /// something missing.
+    quiet_since: Option<Millis>,
 }
 
 impl Drain {
+    /// Begins a drain. With `accepts_members`, it does not wait for the source's groups to become empty.
+    pub fn new(accepts_members: bool) -> Self {
+        Self { accepts_members, ..Self::default() }
+    }
+
     /// Evaluates a round that ran from `began` to `ended`.
     ///
     /// # Errors
-    /// The first reason why the cutover must wait.
+    /// The reasons why the cutover must wait, one per line, each with the topics or groups that it concerns.
     pub fn evaluate(&mut self, round: &DrainRound, began: Millis, ended: Millis) -> Result<(), String> {
-        let before = self.quiet.take();
-        round.check()?;
-        let mirrored = round.logs.partitions().filter(|(_, state, ..)| state.follows_source());
-        let ends: Vec<Offset> = mirrored.filter_map(|(.., partition)| Some(partition?.offset)).collect();
-        let groups = round.offsets.groups.clone();
-        // If the end offsets and the groups equal those of the last round, the source has been idle since the
-        // stored time. Otherwise the idle period starts at the end of this round.
-        let since = before.filter(|it| it.0 == ends && it.1 == groups).map_or(ended, |it| it.2);
-        self.quiet = Some((ends, groups, since));
-        if began.since(since) < QUIET_MS {
-            return Err(
-                "the source must stay unchanged for a second. Stop its producers and consumers".to_owned()
-            );
+        let mut obstacles = round.obstacles(self.accepts_members);
+        let before = std::mem::replace(&mut self.offsets, round.source_offsets());
+        let since = self.quiet_since.filter(|_| before == self.offsets).unwrap_or(ended);
+        self.quiet_since = obstacles.is_empty().then_some(since);
+        if obstacles.is_empty() && began.since(since) >= QUIET_MS {
+            return Ok(());
         }
-        Ok(())
+        // A slow producer changes nothing in most rounds, so earlier changes are named too.
+        self.changed_at.retain(|_, at| began.since(*at) < RECENT_MS);
+        let changed =
+            before.into_iter().filter(|(name, old)| self.offsets.get(name).is_some_and(|new| new != old));
+        self.changed_at.extend(changed.map(|(name, _)| (name, ended)));
+        obstacles.extend(self.changed_at.keys().map(|name| (CHANGING.to_owned(), name.clone())));
+        if obstacles.is_empty() {
+            return Err("the source must stay unchanged for a second".to_owned());
+        }
+        let mut objects = BTreeMap::<_, FirstFew>::new();
+        obstacles.into_iter().for_each(|(reason, object)| objects.entry(reason).or_default().push(object));
+        let lines = objects.iter().take(MAX_REASONS).map(|(reason, objects)| format!("{objects}: {reason}"));
+        Err(Vec::from_iter(lines).join("\n  "))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{MirrorProblem, Note, TopicStatus};
+    use crate::{GroupStatus, MirrorProblem, TopicStatus};
 
     fn ready() -> DrainRound {
         let mut round = DrainRound::default();
         let partitions = vec![Some(PartitionStatus { is_complete: true, ..PartitionStatus::default() })];
-        round.logs.topics.insert("t".into(), TopicStatus { state: "MIRRORING".into(), partitions });
-        let group =
-            GroupStatus { group: "g".into(), topic: "t".into(), state: GroupState::Ready, offset_sum: 0 };
-        round.offsets.groups.push(group);
+        let topic = TopicStatus { state: "MIRRORING".into(), partitions, ..TopicStatus::default() };
+        round.logs.topics.insert("t".into(), topic);
+        round.offsets.groups.push(GroupStatus {
+            group: "g".into(),
+            topic: "t".into(),
+            ..GroupStatus::default()
+        });
         round
     }
 
@@ -178,12 +231,27 @@ mod tests {
     }
 
     #[test]
+    fn names_a_topic_when_it_has_changed_in_an_earlier_round() {
+        let mut drain = Drain::default();
+        let mut later = ready();
+        partition(&mut later).offset += 1;
+        let rounds = [(ready(), 0), (later.clone(), 400), (later, 800)];
+        let reasons =
+            rounds.map(|(round, at)| drain.evaluate(&round, Millis(at), Millis(at)).expect_err("early"));
+        assert_eq!(reasons.map(|it| it.starts_with("topic t: still changing")), [false, true, true]);
+    }
+
+    #[test]
     fn waits_when_anything_is_missing() {
-        let obstacles: [fn(&mut DrainRound); 8] = [
+        let obstacles: [fn(&mut DrainRound); 9] = [
+            |it| {
+                *partition(it) =
+                    PartitionStatus { follows_start: true, source_start: Some(1), ..partition(it).clone() }
+            },
             |it| partition(it).is_complete = false,
             |it| partition(it).has_open_transactions = true,
             |it| partition(it).problem = Some(MirrorProblem::Recreated),
-            |it| it.offsets.groups[0].state = GroupState::Active,
+            |it| it.offsets.groups[0].has_members = true,
             |it| it.offsets.groups[0].state = GroupState::Behind,
             |it| it.offsets.group_partitions.extend([(0, false)]),
             |it| it.topics.notes.extend([Note::of_topic("u", "exists")]),

@@ -8,23 +8,25 @@
 //! | `cursor`, `problem` | the batches that a partition accepts, and the reasons why it waits |
 //! | `progress` | the lag of a partition |
 //! | `topics`, `acls` | the topics, configs and ACLs that are copied from the source |
+//! | `snapshots` | when the offsets of groups are stored, and when log starts follow |
 //! | `drain` | the conditions for a planned cutover |
-//! | `cutover` | the topics that become writable in a cutover |
+//! | `compare` | the differences between the clusters, which refuse a planned cutover |
 
 pub mod acls;
+pub mod compare;
 mod cursor;
-pub mod cutover;
 mod display;
 pub mod drain;
 mod problem;
 mod progress;
 mod query;
+pub mod snapshots;
 mod status;
 pub mod topics;
 
 pub use cursor::{AcceptedBatches, Cursor, CursorParams, SourceLog, next_epoch_to_ask};
 pub use display::PartitionRow;
-pub use problem::MirrorProblem;
-pub use progress::Progress;
+pub use problem::{DOUBT, MirrorProblem};
+pub use progress::{Progress, SourceOffsets};
 pub use query::{Action, Query};
 pub use status::{GroupState, GroupStatus, Note, PartitionStatus, Status, TopicStatus};

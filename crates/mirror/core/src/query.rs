@@ -1,13 +1,10 @@
 //! The JSON body of OttlaMirror, the private request with which `kafka-cluster-mirrors` and other brokers ask
-//! a broker about a mirror, or make it perform one step of a cutover.
+//! a broker about a mirror, or make it prepare a cutover.
 //!
 //! A mirror copies topics from a source cluster, and a cutover makes these topics writable here. The types do
 //! not implement `Debug`, because a mirror's settings contain secrets.
 
-use std::collections::BTreeSet;
-
 use ottla_mirror_state::Values;
-use ottla_types::Offset;
 use serde::{Deserialize, Serialize};
 
 /// A request to one broker. The response is a list of [`Status`](crate::Status).
@@ -33,9 +30,9 @@ pub enum Action {
     /// Requests the source's end offsets, and waits until the partitions that have reached them are
     /// replicated and fsynced.
     CompareEndOffsets,
-    /// Writes the markers that abort the open mirrored transactions of these topics, whose cutover has begun,
-    /// and waits until they are replicated and fsynced.
-    WriteCutoverMarkers(BTreeSet<String>),
-    /// Lowers the committed offsets of this broker's groups to at most these partition end offsets.
-    LowerOffsets(Vec<(String, i32, Offset)>),
+    /// Reads the ACLs and users of both clusters.
+    CompareAccess {
+        /// How long to wait for the source.
+        timeout_ms: u64,
+    },
 }

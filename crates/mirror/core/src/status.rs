@@ -3,7 +3,7 @@
 //! A mirror copies topics, committed offsets and ACLs from a *source* cluster, until a *cutover* makes the
 //! topics writable here. No broker knows the whole state of a mirror, because each one copies only the
 //! partitions that it leads and the groups that it coordinates. Whoever needs that state, such as
-//! `kafka-cluster-mirrors` or the broker that runs a cutover, therefore queries all brokers and combines
+//! `kafka-cluster-mirrors` or a broker that copies offsets, therefore queries all brokers and combines
 //! their reports with [`Status::merge`].
 //!
 //! A query also names an *action* that the broker performs before it responds, such as copying offsets.
@@ -11,11 +11,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_mirror_state::MirrorChange;
 use ottla_types::{LeaderEpoch, MirrorState, Offset, ProducerId};
 use serde::{Deserialize, Serialize};
 
-use crate::MirrorProblem;
+use crate::{
+    MirrorProblem,
+    compare::{AccessReport, DifferenceKind},
+};
 
 /// The report of one broker, or the merged reports of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,8 +37,20 @@ pub struct Status {
     /// The partitions of `__consumer_offsets`, each with true if the query's action has processed all its
     /// groups.
     pub group_partitions: BTreeMap<i32, bool>,
+    /// For each of those partitions, the age in milliseconds of the last [snapshot](crate::snapshots) whose
+    /// offsets were stored.
+    pub snapshot_ages: BTreeMap<i32, i64>,
+    /// Topics that lack records which the stored offsets may rely on, so that a group that writes to them may
+    /// skip input.
+    pub incomplete_topics: BTreeSet<String>,
     /// Errors and warnings about everything else that is not copied.
     pub notes: BTreeSet<Note>,
+    /// True if a broker's last attempt to reach the source has failed.
+    pub is_source_down: bool,
+    /// The ACLs that the mirror has deleted during the last day, because the source did.
+    pub deleted_acls: Vec<String>,
+    /// The ACLs and users of both clusters. Only `CompareAccess` reports them.
+    pub access: Option<AccessReport>,
 }
 
 /// A topic of a mirror.
@@ -46,6 +60,10 @@ pub struct TopicStatus {
     pub state: String,
     /// The partitions by index. `None` if no leader has reported.
     pub partitions: Vec<Option<PartitionStatus>>,
+    /// True if the mirror's settings no longer select it.
+    pub is_excluded: bool,
+    /// True if the topic is [in doubt](crate::DOUBT).
+    pub is_in_doubt: bool,
 }
 
 impl TopicStatus {
@@ -59,21 +77,20 @@ impl TopicStatus {
         self.partitions.iter().all(|partition| partition.as_ref().is_some_and(holds))
     }
 
-    /// Returns the end offset of the mirrored records in each partition. It is 0 if the leader has not
-    /// reported.
-    pub fn ends(&self) -> Vec<Offset> {
-        self.partitions.iter().map(|partition| partition.as_ref().map_or(0, |it| it.offset)).collect()
+    /// True if the topic is paused or has failed, and therefore keeps the offsets of groups from advancing.
+    pub fn is_halted(&self) -> bool {
+        let is_halted = |it: &PartitionStatus| match &it.problem {
+            Some(problem) => problem.is_failure() && *problem != MirrorProblem::Missing,
+            None => {
+                self.state() == MirrorState::Paused && it.settled < it.source_offset.filter(|end| *end > 0)
+            }
+        };
+        !self.is_excluded && self.partitions.iter().flatten().any(is_halted)
     }
 
-    /// Returns the [`PartitionStatus::complete_at`] of each partition, if all leaders want theirs stored in
-    /// the metadata.
+    /// Returns the [`PartitionStatus::complete_at`] of each partition, if all leaders have one.
     pub fn complete_at(&self) -> Option<Vec<(Offset, i64)>> {
         self.partitions.iter().map(|partition| partition.as_ref()?.complete_at).collect()
-    }
-
-    /// Returns the lowest value of all partitions. `None` if one has no value, or has not reported.
-    pub fn lowest<T: Ord>(&self, value: fn(&PartitionStatus) -> Option<T>) -> Option<T> {
-        self.partitions.iter().map(|partition| value(partition.as_ref()?)).min()?
     }
 }
 
@@ -85,6 +102,13 @@ pub struct PartitionStatus {
     /// The offset up to which mirrored records are committed. After the cutover, the end of the mirrored
     /// records.
     pub offset: Offset,
+    /// The log start offset.
+    pub log_start: Offset,
+    /// The records before this offset, and the markers of their transactions, are replicated and fsynced.
+    /// `None` after the cutover, and unless the log is known to agree with the source's.
+    pub settled: Option<Offset>,
+    /// How often this leader has passed over records that the source had deleted.
+    pub gaps: u64,
     /// Leader epoch of the last committed batch; -1 if there is none.
     pub last_epoch: LeaderEpoch,
     /// The last known end at the source.
@@ -100,50 +124,27 @@ pub struct PartitionStatus {
     /// The offset from which the log may differ from the source's, according to the last problem that had one
     /// ([`MirrorProblem::fork`]). It is kept during an outage of the source, until the logs are found equal.
     pub fork: Option<Offset>,
-    /// True if a transaction has no marker yet.
+    /// Each transaction that began before this offset has its marker committed here, or will never get one.
+    pub stable_offset: Offset,
+    /// True if a transaction has no marker yet, and can still get one from the source.
     pub has_open_transactions: bool,
     /// True if the query's action has found nothing missing, and the log is replicated and fsynced.
     pub is_complete: bool,
-    /// True if a formerly writable topic is about to be mirrored, and this partition has committed the
-    /// markers of all its local transactions. See
-    /// [`MirroredLog::is_sealed`](ottla_replica_core::MirroredLog::is_sealed).
-    pub is_sealed: bool,
+    /// True if the topic is cut over, and this leader accepts writes.
+    pub is_writable: bool,
+    /// The last known log start at the source.
+    pub source_start: Option<Offset>,
+    /// True if only the source moves the log start, so that both must become equal.
+    pub follows_start: bool,
     /// An offset that the log has reached, and the time in milliseconds at which it was the source's end
-    /// offset. It is set if a compacted topic should store it in the metadata, from which a later leader
-    /// learns whether it may have missed a tombstone.
+    /// offset.
     pub complete_at: Option<(Offset, i64)>,
     /// First offset and producer id of each transaction that this leader has aborted for the cutover.
     pub aborted: Vec<(Offset, ProducerId)>,
 }
 
-impl PartitionStatus {
-    /// Returns the offset and leader epoch to store for an offset that a group has committed at the source.
-    /// `None` if the logs may differ.
-    ///
-    /// The offset is capped at the end of the mirrored records, because the group would otherwise skip the
-    /// first records written after a cutover. An epoch that the log has not reached is dropped, because a
-    /// consumer would wait for it.
-    pub fn clamp(&self, offset: Offset, epoch: LeaderEpoch) -> Option<(Offset, LeaderEpoch)> {
-        let is_known = offset <= self.offset && epoch <= self.last_epoch;
-        self.problem.is_none().then_some((offset.min(self.offset), if is_known { epoch } else { -1 }))
-    }
-
-    /// Returns the state of a group that has committed `offset` at the source.
-    pub fn group_state(&self, offset: Offset, has_members: bool) -> GroupState {
-        // An offset beyond the source's own end can never be reached, so a group is not behind if there is no
-        // lag.
-        if offset > self.offset && self.lag != Some(0) {
-            GroupState::Behind
-        } else if has_members && offset < self.offset {
-            GroupState::Active
-        } else {
-            GroupState::Ready
-        }
-    }
-}
-
 /// The offsets of one group in one topic.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GroupStatus {
     /// Id of the group.
     pub group: String,
@@ -153,18 +154,28 @@ pub struct GroupStatus {
     pub state: GroupState,
     /// Sum of the source's offsets. It shows whether the group still commits there.
     pub offset_sum: i64,
+    /// True if it has members at the source, or offsets in an open transaction.
+    pub has_members: bool,
+    /// True if an offset differs from the source's. One that a client has committed here counts only if it is
+    /// lower, as after a trial run.
+    pub is_behind: bool,
+    /// True if it is a share group that would receive records again which it has acknowledged at the source.
+    pub repeats: bool,
+    /// True if records are deleted here whose output may not have been copied, so that it may skip them.
+    pub is_before_log_start: bool,
 }
 
 /// Whether a group is ready to continue in this cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum GroupState {
     /// It has the same offsets here.
+    #[default]
     Ready,
     /// It reads or has committed here, so its offsets are not replaced.
     Local,
-    /// It has members and unread records at the source, or offsets in an open transaction.
+    /// It has members at the source, and has unread records or newer offsets there.
     Active,
-    /// The mirror has not reached the group's offsets yet, so the group would read records twice here.
+    /// Its offsets wait for the records that were written before them, so it would read records twice here.
     Behind,
 }
 
@@ -177,17 +188,35 @@ pub struct Note {
     pub text: String,
     /// True if it blocks a planned cutover.
     pub is_error: bool,
+    /// Set if it is no error, but a difference that the operator must accept for a planned cutover.
+    pub kind: Option<DifferenceKind>,
 }
 
 impl Note {
     /// Returns an error that concerns all topics.
     pub fn error(text: String) -> Self {
-        Self { topic: None, text, is_error: true }
+        Self { topic: None, text, is_error: true, kind: None }
+    }
+
+    /// Returns a warning that concerns all topics.
+    pub fn warning(text: String) -> Self {
+        Self { is_error: false, ..Self::error(text) }
     }
 
     /// Returns the error of a topic.
     pub fn of_topic(topic: &str, text: &str) -> Self {
-        Self { topic: Some(topic.to_owned()), text: format!("topic {topic}: {text}"), is_error: true }
+        Self { topic: Some(topic.to_owned()), ..Self::error(format!("topic {topic}: {text}")) }
+    }
+
+    /// Returns a difference between the clusters.
+    pub fn difference(kind: DifferenceKind, topic: Option<&str>, text: &str) -> Self {
+        let note = topic.map_or_else(|| Self::error(text.to_owned()), |topic| Self::of_topic(topic, text));
+        Self { is_error: false, kind: Some(kind), ..note }
+    }
+
+    /// Returns the text without the topic's name.
+    pub fn message(&self) -> &str {
+        self.text.split_once(": ").filter(|_| self.topic.is_some()).map_or(&self.text, |(_, message)| message)
     }
 }
 
@@ -198,10 +227,15 @@ impl Status {
         self.name = other.name;
         self.servers = other.servers;
         self.cluster_id = other.cluster_id;
+        self.is_source_down |= other.is_source_down;
+        self.deleted_acls = other.deleted_acls;
+        self.access = other.access;
         for (name, theirs) in other.topics {
-            let new = || TopicStatus { state: theirs.state.clone(), partitions: Vec::new() };
+            let new = || TopicStatus { state: theirs.state.clone(), ..TopicStatus::default() };
             let ours = self.topics.entry(name).or_insert_with(new);
             ours.state = ours.state().min(theirs.state()).name().to_owned();
+            ours.is_in_doubt |= theirs.is_in_doubt;
+            ours.is_excluded |= theirs.is_excluded;
             ours.partitions.resize(ours.partitions.len().max(theirs.partitions.len()), None);
             for (ours, theirs) in ours.partitions.iter_mut().zip(theirs.partitions) {
                 let epoch = |it: &Option<PartitionStatus>| it.as_ref().map(|it| it.leader_epoch);
@@ -213,6 +247,10 @@ impl Status {
         for (partition, is_covered) in other.group_partitions {
             *self.group_partitions.entry(partition).or_default() |= is_covered;
         }
+        for (partition, age_ms) in other.snapshot_ages {
+            self.snapshot_ages.entry(partition).and_modify(|it| *it = age_ms.min(*it)).or_insert(age_ms);
+        }
+        self.incomplete_topics.extend(other.incomplete_topics);
         self.writable.extend(other.writable);
         self.notes.extend(other.notes);
         self.groups.extend(other.groups);
@@ -227,13 +265,16 @@ impl Status {
         })
     }
 
-    /// Returns the change that begins the planned cutover of these topics at their reported end offsets.
-    pub fn stop_at_ends(&self, names: Vec<String>) -> MirrorChange {
-        let topics = names.into_iter().filter_map(|name| {
-            let ends = self.topics.get(&name)?.ends();
-            Some((name, ends))
-        });
-        MirrorChange::StopAt(topics.collect())
+    /// Returns the topics that are neither cut over nor excluded, which a planned cutover must find complete.
+    pub fn copied_topics(&self) -> impl Iterator<Item = (&String, &TopicStatus)> {
+        self.topics.iter().filter(|(_, topic)| topic.state().follows_source() && !topic.is_excluded)
+    }
+
+    /// Returns each partition of [`copied_topics`](Self::copied_topics) with its topic's name and its index.
+    pub fn copied_partitions(&self) -> impl Iterator<Item = (&String, i32, Option<&PartitionStatus>)> {
+        self.copied_topics().flat_map(|(name, topic)| {
+            (0..).zip(&topic.partitions).map(move |(index, partition)| (name, index, partition.as_ref()))
+        })
     }
 
     /// Returns the report of one partition.
@@ -246,24 +287,17 @@ impl Status {
         self.group_partitions.values().all(|is_covered| *is_covered)
     }
 
+    /// Returns the age of the oldest stored offsets. `None` if a coordinator has stored none since it started.
+    pub fn offsets_age_ms(&self) -> Option<i64> {
+        let ages = self.group_partitions.keys().map(|partition| self.snapshot_ages.get(partition).copied());
+        ages.collect::<Option<Vec<_>>>()?.into_iter().max()
+    }
+
     /// Removes everything about other topics.
     pub fn retain_topics(&mut self, keeps: &dyn Fn(&str) -> bool) {
         self.topics.retain(|name, _| keeps(name));
         self.writable.retain(|name| keeps(name));
         self.groups.retain(|group| keeps(&group.topic));
         self.notes.retain(|note| note.topic.as_deref().is_none_or(keeps));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lowers_a_commit_when_the_copy_has_not_reached_it() {
-        let copy = PartitionStatus { offset: 10, last_epoch: 3, ..PartitionStatus::default() };
-        let clamped = [(10, 3), (11, 3), (9, 4)].map(|(offset, epoch)| copy.clamp(offset, epoch));
-        assert_eq!(clamped, [Some((10, 3)), Some((10, -1)), Some((9, -1))]);
-        assert_eq!(PartitionStatus { problem: Some(MirrorProblem::Recreated), ..copy }.clamp(1, 0), None);
     }
 }

@@ -1,24 +1,22 @@
-//! Tests the settings of a mirror before they are stored: authentication, the addresses of all brokers, and
-//! permissions.
+//! Tests the settings of a mirror before they are stored, by sending each kind of request that the mirror
+//! will need. This covers authentication, the addresses of all brokers, API versions and permissions.
 
-use futures::future::join_all;
-use ottla_client::{FetchOptions, Position};
-use ottla_mirror_core::{MirrorProblem, Note, Status, TopicStatus};
+use futures::future::try_join_all;
+use ottla_mirror_core::{Note, Status, TopicStatus};
 use ottla_mirror_state::Values;
-use ottla_types::{ErrorCode, TopicPartition};
 
-use crate::{
-    MirrorContext,
-    source::{Source, SourceMetadata},
-};
+use crate::{MirrorContext, fetcher::trial::try_topics, groups::check_groups, source::Source};
 
-/// Maximum number of topics in one Fetch that tests the permission to read. Longer lists are split.
-const MAX_TRIED: usize = 200;
+/// Maximum number of topics in one trial of a fetcher's requests. Longer lists are split.
+const MAX_TRIED: usize = 1_000;
 
 /// Returns the source's cluster id, the selected topics, and a note for each obstacle.
 pub(crate) async fn check(name: &str, values: &Values, context: &MirrorContext) -> Result<Status, String> {
     let source = Source::open(name, values, context)?;
-    let source_metadata = source.verified_metadata(None).await?;
+    // A wrong protocol looks like a closed connection, a malformed response or a failed handshake.
+    let protocol = values.get("security.protocol").map_or("PLAINTEXT", String::as_str);
+    let with_protocol = |text| format!("{text}. The mirror connects with security.protocol={protocol}");
+    let source_metadata = source.verified_metadata(None).await.map_err(with_protocol)?;
     let mut status = Status { cluster_id: source_metadata.cluster_id.clone(), ..Status::default() };
     // Many Docker Compose files use the same cluster id, so an equal id alone does not prove that the source
     // is this cluster.
@@ -31,10 +29,8 @@ pub(crate) async fn check(name: &str, values: &Values, context: &MirrorContext) 
     {
         return Err("bootstrap.servers points to this cluster itself. Set it to the source".to_owned());
     }
-    // Listing the groups of every broker tests that each one is reachable. Only errors matter.
-    for listed in join_all(source_metadata.brokers.iter().map(|broker| source.groups(broker.id))).await {
-        listed?;
-    }
+    // This also tests that every broker is reachable.
+    check_groups(&source_metadata, &mut status).await?;
     let names = source_metadata.topics.keys().map(String::as_str);
     let names: Vec<&str> = names.filter(|name| source.settings.selects_topic(name)).collect();
     for (name, configs) in names.iter().zip(source.configs(&names).await?) {
@@ -43,7 +39,8 @@ pub(crate) async fn check(name: &str, values: &Values, context: &MirrorContext) 
         status.topics.insert((*name).to_owned(), TopicStatus { partitions, ..TopicStatus::default() });
     }
     for names in names.chunks(MAX_TRIED) {
-        status.notes.extend(unreadable_topic_notes(&source_metadata, names).await?);
+        let trials = source_metadata.brokers.iter().map(|leader| try_topics(&source_metadata, leader, names));
+        status.notes.extend(try_join_all(trials).await?.concat());
     }
     match source.acls().await {
         Ok(acls) => status
@@ -51,24 +48,9 @@ pub(crate) async fn check(name: &str, values: &Values, context: &MirrorContext) 
             .extend(acls.and_then(|acls| context.check_authorizer(acls.len()).err()).map(Note::error)),
         Err(text) => drop(status.notes.insert(Note::error(text))),
     }
+    status.notes.extend(source.warnings());
+    status.notes.extend(crate::producers::check_producers(name, &source_metadata, context).await);
     Ok(status)
-}
-
-/// Returns a note for each topic that the user may not read. Any broker checks the permission, even if it has
-/// no replica of the topic.
-async fn unreadable_topic_notes(
-    source_metadata: &SourceMetadata,
-    names: &[&str],
-) -> Result<Vec<Note>, String> {
-    let broker = source_metadata.brokers.first().ok_or("the source reports no running broker")?;
-    // Fetch beyond the end of the log, so that the response has an error code but no records.
-    let past_end = names.iter().map(|name| Position::new(TopicPartition::new(*name, 0), i64::MAX)).collect();
-    let fetched = source_metadata.source.client.fetch(broker.id, past_end, FetchOptions::default()).await;
-    let fetched = fetched.map_err(|error| format!("cannot fetch from the source: {error}"))?;
-    let denied = fetched
-        .iter()
-        .filter(|(_, data)| ErrorCode(data.error_code) == ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    Ok(denied.map(|(at, _)| Note::of_topic(&at.topic, &MirrorProblem::Denied.to_string())).collect())
 }
 
 impl MirrorContext {

@@ -8,8 +8,8 @@
 //! does this:
 //!
 //! 1. It applies new jobs. New or changed partitions are unaligned.
-//! 2. It asks the controller for higher leader epochs where they are needed. Copied batches keep the source's
-//!    epochs, and the local leader's epoch must stay above them.
+//! 2. It asks the controller for the changes that partitions wait for: a higher leader epoch, which must stay
+//!    above the epochs of the copied batches, or a record that a tombstone may be missing.
 //! 3. It compares the logs of the unaligned partitions whose backoff has expired, and creates their cursors
 //!    (module `align`).
 //! 4. It sends one Fetch request and appends the batches. Any error drops the partition's cursor, so that the
@@ -21,6 +21,7 @@
 
 mod align;
 mod message;
+pub(crate) mod trial;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -31,19 +32,22 @@ use std::{
 use ottla_client::Address;
 use ottla_codec::messages::{FetchResponse, fetch_response::PartitionData};
 use ottla_config::MemoryPool;
-use ottla_mirror_core::{Cursor, CursorParams, MirrorProblem};
-use ottla_net::{blocking::block_in_place_if, peer::Peer};
+use ottla_mirror_core::{AcceptedBatches, Cursor, CursorParams, MirrorProblem, SourceOffsets};
+use ottla_mirror_state::MirrorChange;
+use ottla_net::{
+    blocking::block_in_place_if,
+    peer::{Peer, PeerError},
+};
 use ottla_replica_core::fetcher::{
     FetchLimits, FetcherCore, LogPosition, ResponseAction, SessionRequest, Step,
 };
-use ottla_replica_manager::{FrameRef, LogEnd};
-use ottla_types::{
-    Backoff, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId, millis,
-};
+use ottla_replica_manager::{FrameRef, LogEnd, MirrorWriteError, Replica};
+use ottla_types::{Backoff, ErrorCode, LeaderEpoch, Millis, NodeId, TopicId, TopicPartitionId, millis};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
+use tracing::warn;
 
 use self::message::TopicIdMap;
 use crate::{
@@ -64,6 +68,8 @@ const IDLE_MS: i32 = 10;
 const MAX_THROTTLE_MS: i32 = 60_000;
 /// Response size in bytes from which the appends run as blocking work, off the async worker thread.
 const LONG_RESPONSE: usize = 1 << 20;
+/// Upper bound for the bytes of a response that describe one partition and its topic.
+const PARTITION_OVERHEAD: usize = 320;
 
 /// A partition to copy.
 #[derive(Clone)]
@@ -100,9 +106,14 @@ pub(crate) struct Jobs {
 struct PartitionState {
     job: PartitionToMirror,
     cursor: Option<Cursor>,
-    /// The source's log start offset according to the last fetch; 0 if it is unknown.
-    source_start: Offset,
     backoff: Backoff,
+}
+
+impl PartitionState {
+    fn must_wait(&self) -> bool {
+        let LedPartition { replica, progress, .. } = &*self.job.led;
+        replica.awaits_followers() || self.cursor.as_ref().is_some_and(|it| it.is_held(&progress.lock()))
+    }
 }
 
 /// Copies partitions over one connection to their leader at the source.
@@ -117,16 +128,34 @@ pub(crate) struct Fetcher {
     /// The partitions without a cursor, each with the time at which its logs are compared next.
     unaligned: HashMap<TopicPartitionId, Millis>,
     /// The partitions that are not fetched until their local followers have caught up, because too many of
-    /// their bytes are uncommitted.
+    /// their bytes are uncommitted, and the position topics that have reached their limit.
     awaiting_followers: HashSet<TopicPartitionId>,
-    /// The partitions whose leader epoch must be raised above the given one.
-    low_epochs: Vec<(String, i32, LeaderEpoch)>,
+    /// The changes of the metadata that partitions wait for.
+    changes: Vec<MirrorChange>,
     next_upkeep: Millis,
 }
 
 fn position(cursor: &Cursor) -> LogPosition {
     let log_end = cursor.fetch_offset();
     LogPosition { log_start: -1, log_end, last_epoch: -1, must_resync: false }
+}
+
+/// Applies what a cursor has accepted to a log that ends at `end`.
+fn write(
+    replica: &Arc<Replica>,
+    mut end: LogEnd,
+    accepted: &AcceptedBatches,
+    frame: &FrameRef,
+) -> Result<(), MirrorWriteError> {
+    let mut batches = &accepted.batches[..];
+    if let (Some(skipped), None, Some(first)) = (&accepted.skipped, accepted.start, batches.first()) {
+        end = replica.abort_in_gap(end, skipped.end.max(first.header.base_offset))?;
+        // The empty batch that ends a gap is not needed if the markers have filled it.
+        if end.offset > first.header.base_offset {
+            batches = &[];
+        }
+    }
+    replica.append_mirrored(end, accepted.start, batches, frame)
 }
 
 impl Fetcher {
@@ -146,7 +175,7 @@ impl Fetcher {
             topic_ids: TopicIdMap::default(),
             unaligned: HashMap::new(),
             awaiting_followers: HashSet::new(),
-            low_epochs: Vec::new(),
+            changes: Vec::new(),
             next_upkeep: Millis(0),
         }
     }
@@ -162,11 +191,11 @@ impl Fetcher {
                 let jobs = jobs.borrow_and_update().clone();
                 self.replace_jobs(jobs);
             }
-            Box::pin(self.raise_epochs()).await;
+            Box::pin(self.request_changes()).await;
             let has_compared_logs = Box::pin(self.align_due()).await;
             let now = self.now();
             self.awaiting_followers
-                .retain(|key| self.entries.get(key).is_some_and(|it| it.job.led.replica.awaits_followers()));
+                .retain(|key| self.entries.get(key).is_some_and(PartitionState::must_wait));
             let mut until = self
                 .unaligned
                 .values()
@@ -205,10 +234,9 @@ impl Fetcher {
             let key = job.led.replica.id();
             let entry = former.remove(&key).filter(|old| old.job == job).unwrap_or_else(|| {
                 job.led.progress.lock().problem.get_or_insert(MirrorProblem::Unchecked);
-                job.led.aborted.lock().clear();
                 self.core.remove(&key);
                 self.unaligned.insert(key, now);
-                PartitionState { job, cursor: None, source_start: 0, backoff: RETRY }
+                PartitionState { job, cursor: None, backoff: RETRY }
             });
             self.entries.insert(key, entry);
         }
@@ -246,8 +274,10 @@ impl Fetcher {
             Err(error) => {
                 self.core.request_failed(now);
                 let (host, port) = self.peer.address();
-                return self
-                    .fail_all(&MirrorProblem::Waiting(format!("cannot fetch from {host}:{port}: {error}")));
+                let remedy =
+                    if matches!(error, PeerError::TooLong(..)) { ". Raise ottla.memory.bytes" } else { "" };
+                let text = format!("cannot fetch from {host}:{port}: {error}{remedy}");
+                return self.fail_all(&MirrorProblem::Waiting(text));
             }
         };
         let throttle_ms = response.throttle_time_ms.clamp(0, MAX_THROTTLE_MS);
@@ -282,7 +312,7 @@ impl Fetcher {
         // No partition is throttled individually, because the mirror's throttle pauses the whole fetcher.
         self.core.record_response_sizes(&sizes, |_| false);
         let bytes = sizes.iter().map(|(_, bytes)| bytes).sum();
-        let frame = FrameRef::new(bytes);
+        let frame = FrameRef::new(bytes + PARTITION_OVERHEAD * partitions.len());
         block_in_place_if(bytes >= LONG_RESPONSE, || {
             for (key, data) in partitions {
                 let is_first = sizes.first().is_some_and(|(first, _)| *first == key);
@@ -306,7 +336,7 @@ impl Fetcher {
         // The core only decides whether the response is outdated. The partition's error code is handled
         // below.
         let is_current = self.core.check(&key, ErrorCode::NONE, self.now()) != ResponseAction::Ignore;
-        let (true, Some(PartitionState { job, cursor: Some(cursor), source_start, backoff, .. })) =
+        let (true, Some(PartitionState { job, cursor: Some(cursor), backoff })) =
             (is_current, self.entries.get_mut(&key))
         else {
             return Ok(());
@@ -318,15 +348,34 @@ impl Fetcher {
         let wall = self.link.context.clock.wall();
         let expected_end = LogEnd { leader_epoch: job.params.leader_epoch, offset: cursor.log_end() };
         let records = data.records.unwrap_or_default();
-        let accepted = cursor.accept(&records, data.high_watermark, &mut progress.lock(), wall);
+        let source = SourceOffsets {
+            start: data.log_start_offset,
+            stable: data.last_stable_offset,
+            end: data.high_watermark,
+        };
+        let accepted = cursor.accept(&records, source, &mut progress.lock(), wall);
         if accepted.start.is_some() || !accepted.batches.is_empty() {
-            let appended = replica.append_mirrored(expected_end, accepted.start, &accepted.batches, frame);
-            appended.map_err(|error| MirrorProblem::Waiting(error.to_string()))?;
+            write(replica, expected_end, &accepted, frame)
+                .map_err(|error| MirrorProblem::Waiting(error.to_string()))?;
+            if let Some(skipped) = &accepted.skipped {
+                self.link.skipped_records.add(skipped.end.abs_diff(skipped.start));
+                warn!(
+                    "The mirror {} skips the offsets {} to {} of {}, which the source has deleted before they \
+                     were copied",
+                    self.link.name,
+                    skipped.start,
+                    skipped.end - 1,
+                    replica.name()
+                );
+            }
             self.link.copied_bytes.add(accepted.batches.iter().map(|batch| batch.bytes.len() as u64).sum());
             backoff.reset();
             if replica.awaits_followers() {
                 self.awaiting_followers.insert(key);
             }
+        }
+        if cursor.is_held(&progress.lock()) {
+            self.awaiting_followers.insert(key);
         }
         // A rejected batch is reported only now, after the valid batches before it were appended.
         accepted.problem.map_or(Ok(()), Err)?;
@@ -334,27 +383,17 @@ impl Fetcher {
             cursor.check_first(&records)?;
         }
         cursor.confirm(&mut progress.lock(), wall);
-        // Ignore a log start offset above the fetch offset, because the source would have rejected such a
-        // fetch.
-        if data.log_start_offset <= cursor.fetch_offset() {
-            *source_start = data.log_start_offset;
-        }
         self.core.record_progress(&key, job.source_epoch, position(cursor));
         Ok(())
     }
 
     /// Records that the partitions which incremental fetch responses omit are still up to date, so that their
-    /// lag stays known. Also deletes the records that the source has deleted, if retention follows the
-    /// source.
+    /// lag stays known.
     fn upkeep(&self) {
         let wall = self.link.context.clock.wall();
-        for (key, PartitionState { job, cursor, source_start, .. }) in &self.entries {
-            let (Some(cursor), false) = (cursor, self.awaiting_followers.contains(key)) else { continue };
-            let LedPartition { replica, progress, .. } = &*job.led;
-            cursor.confirm(&mut progress.lock(), wall);
-            let is_same_log = progress.lock().problem.is_none();
-            if is_same_log && job.params.follows_deletions && replica.view().log_start < *source_start {
-                replica.follow_source_start(*source_start);
+        for (key, PartitionState { job, cursor, .. }) in &self.entries {
+            if let (Some(cursor), false) = (cursor, self.awaiting_followers.contains(key)) {
+                cursor.confirm(&mut job.led.progress.lock(), wall);
             }
         }
     }

@@ -1,136 +1,221 @@
-//! Copies committed offsets from a mirror's source cluster, so that consumer groups can continue here after
-//! the *cutover*, which ends the mirroring and makes the topics writable.
+//! Copies the offsets of consumer groups, Streams groups and share groups from a mirror's source cluster, so
+//! that they can continue here after the *cutover*, which ends the mirroring and makes the topics writable.
 //!
-//! Each broker handles the groups that it coordinates. The code belongs to [`MirrorLink`], the state of one
-//! mirror on this broker, and has three entry points:
+//! Offsets are stored only when the records that were written before them are here, too.
+//! [`ottla_mirror_core::snapshots`] explains that rule and makes the decisions. Each broker runs this *round*
+//! periodically, and on request before a planned cutover:
 //!
-//! - `copy_offsets` runs periodically, and on request before a planned cutover. It lists the source's groups,
-//!   fetches their offsets, asks all local leaders how far they have mirrored, and commits the offsets here.
-//!   Each offset is capped at the end of the mirrored records, because the group would otherwise skip the
-//!   first records written after a cutover. Offsets that clients have committed in this cluster are kept.
-//! - `renew_offsets` keeps copied offsets from expiring while they cannot be copied.
-//! - `lower_offsets` caps the stored offsets once more during the cutover, when the end of the mirrored
-//!   records is final.
+//! 1. It syncs the mirrored partitions that it leads, which *settles* their records.
+//! 2. It asks all brokers for their reports, and lets log starts follow the source's.
+//! 3. It takes a snapshot of the source (module `source`).
+//! 4. It stores the offsets of the groups that it coordinates (module `store`), and lets position topics
+//!    advance.
 //!
-//! `copy_offsets` and `lower_offsets` return a *report* ([`Status`]), which marks the partitions of
-//! `__consumer_offsets` that are done, and has a [`Note`] for each error.
+//! Rounds continue without the source, because they also keep the copied offsets from expiring.
+
+mod configs;
+mod source;
+mod store;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use futures::future::join_all;
-use ottla_codec::messages::offset_fetch_response::OffsetFetchResponseTopic;
-use ottla_config::StateCreator;
-use ottla_coordinator_manager::{
-    PendingResponse,
-    groups::{
-        CapMirroredOffsets, CommitMirroredOffsets, CommitPartition, CommitTopic, ListGroups, NO_GENERATION,
-        OffsetCommit, OffsetCommitResult,
-    },
+use ottla_mirror_core::{
+    Action, Note, Status,
+    snapshots::{Offsets, Snapshot},
 };
-use ottla_mirror_core::{Action, GroupState, GroupStatus, Note, Status};
 use ottla_mirror_state::stored::MirroredTopic;
 use ottla_replica_manager::PendingAck;
-use ottla_types::{ErrorCode, MirrorState, OFFSETS_TOPIC, Offset, TopicPartition, millis};
-use tokio::time::sleep;
+use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, millis};
+use tokio::time::{sleep, timeout};
 
-use crate::{
-    cutover::DURABILITY_TIMEOUT,
-    link::MirrorLink,
-    source::{Source, SourceGroup, SourceMetadata},
-};
+pub(crate) use self::source::check_groups;
+use crate::{cutover::DURABILITY_TIMEOUT, link::MirrorLink, source::SourceMetadata};
 
-/// Maximum number of groups with concurrent requests.
-const MAX_CONCURRENT_GROUPS: usize = 64;
-/// Longest time in milliseconds between two checks for offsets that could expire.
-const MAX_RENEWAL_MS: i64 = 600_000;
-
-/// The offsets of a group at the source.
-struct SourceGroupOffsets {
-    id: Arc<str>,
-    has_members: bool,
-    topics: Vec<OffsetFetchResponseTopic>,
-}
-
-async fn fetch_group_offsets(
-    source: &Source,
-    group: &SourceGroup,
-    is_exact: bool,
-) -> Result<SourceGroupOffsets, Note> {
-    let failed = |error| Note::error(format!("cannot read group {:?} at the source: {error}", group.id));
-    // Check for members before fetching the offsets. A member commits before it leaves, so in this order the
-    // offsets of a group without members are final.
-    let has_members = Box::pin(source.has_members(group)).await.map_err(failed)?;
-    let topics = Box::pin(source.offsets(group, is_exact)).await.map_err(failed)?;
-    Ok(SourceGroupOffsets { id: group.id.as_str().into(), has_members, topics })
-}
+/// Milliseconds between two rounds if the source has not been reached since this broker started.
+const IDLE_MS: i64 = 1_000;
 
 impl MirrorLink {
-    /// Copies the offsets periodically, unless the mirror is stopped.
+    /// Runs a round periodically, unless the mirror is stopped.
     pub(crate) async fn follow_groups(self: Arc<Self>) {
+        // Give the first attempt to reach the source a moment, but report the groups even if it hangs.
+        let _ = timeout(millis(IDLE_MS), self.wait_for_source_metadata()).await;
+        let mut interval_ms = IDLE_MS;
         loop {
-            let interval = millis(self.wait_for_source_metadata().await.source.settings.offsets_ms);
             if self.is_stopped() {
+                *self.snapshots.lock().await = Default::default();
+                self.stored_at.lock().clear();
                 self.store_report(&self.groups_report, &Status::default());
             } else {
                 // `false`: a periodic copy need not be exact, unlike the one before a planned cutover.
                 Box::pin(self.copy_offsets(false)).await;
             }
-            sleep(interval).await;
+            interval_ms = self.known_source().map_or(interval_ms, |it| it.source.settings.offsets_ms);
+            sleep(millis(interval_ms)).await;
         }
     }
 
-    /// Keeps copied offsets from expiring while they cannot be copied again. Otherwise, the groups would lose
-    /// their committed offsets during a long outage of the source.
-    pub(crate) async fn renew_offsets(self: Arc<Self>) {
-        loop {
-            let retention_ms = i64::from(self.context.replicas.config().offsets.retention_minutes) * 60_000;
-            sleep(millis((retention_ms / CommitMirroredOffsets::RENEWALS_PER_RETENTION).min(MAX_RENEWAL_MS)))
-                .await;
-            let has_errors = !self.groups_report.lock().notes.is_empty();
-            let logs = self.merge_other_brokers(self.partition_report(), Action::Describe).await;
-            // Select the read-only partitions whose offsets are not being copied at present.
-            let interrupted = logs.partitions().filter(|(_, state, _, status)| match state {
-                MirrorState::Mirroring => has_errors || status.is_none_or(|it| it.problem.is_some()),
-                _ => state.is_read_only(),
-            });
-            // A cap of `Offset::MAX` lowers nothing, so the call only renews the offsets.
-            let ends = interrupted.map(|(name, _, index, _)| (name.to_owned(), index, Offset::MAX));
-            let ends: Vec<_> = ends.collect();
-            if !ends.is_empty() {
-                self.lower_offsets(&ends).await;
+    fn known_source(&self) -> Option<Arc<SourceMetadata>> {
+        self.source_metadata.borrow().clone()?.ok()
+    }
+
+    /// Runs one round, and returns the groups' states. `is_exact` is true for a planned cutover: the source's
+    /// metadata is then refreshed first, offsets that are pending in a transaction at the source make their
+    /// group count as active, and the copied offsets are fsynced.
+    pub(crate) async fn copy_offsets(&self, is_exact: bool) -> Status {
+        let mut snapshots = self.snapshots.lock().await;
+        let mut report = self.empty_report();
+        let source_metadata = match is_exact {
+            true => self.refresh().await.map_err(|text| report.notes.insert(Note::error(text))).ok(),
+            false => self.known_source(),
+        };
+        // A mirror without groups and position topics needs no syncs.
+        if snapshots.newest().is_none_or(|it| it.is_awaited) {
+            self.settle().await;
+        }
+        let asked_at = self.context.clock.ticks();
+        let logs = self.merge_other_brokers(self.describe(), Action::Describe).await;
+        report.group_partitions = self.group_partitions();
+        let mut snapshot = None;
+        if let Some(source_metadata) = source_metadata {
+            if source_metadata.source.settings.follows_deletions() {
+                self.follow_log_starts(logs.deletable_before(asked_at));
+            }
+            let taken = Box::pin(self.take_snapshot(&source_metadata, is_exact, &mut report)).await;
+            snapshot = taken.map_err(|text| report.notes.insert(Note::error(text))).ok();
+        }
+        let has_source = snapshot.is_some();
+        snapshots.update(logs, snapshot);
+        for (at, limit) in snapshots.position_limits().into_iter().flatten() {
+            let id = self.context.replicas.by_name(at).map(|replica| replica.id());
+            let led = id.and_then(|id| self.led_partitions.lock().get(&id).cloned());
+            if let Some(led) = led {
+                led.progress.lock().position_limit = *limit;
             }
         }
-    }
-
-    /// Copies the offsets of this broker's groups, and returns the groups' states. `is_exact` is true for a
-    /// planned cutover: the source's metadata is then refreshed first, offsets that are pending in a
-    /// transaction at the source make their group count as active, and the copied offsets are fsynced.
-    pub(crate) async fn copy_offsets(&self, is_exact: bool) -> Status {
-        let _guard = self.groups_lock.lock().await;
-        let mut report = self.empty_report();
-        match if is_exact { self.refresh().await } else { Ok(self.wait_for_source_metadata().await) } {
-            Ok(source_metadata) => Box::pin(self.copy_groups(&source_metadata, is_exact, &mut report)).await,
-            Err(text) => drop(report.notes.insert(Note::error(text))),
+        Box::pin(self.store_groups(&snapshots, &mut report)).await;
+        if let Some(covered) = snapshots.covered() {
+            let stored = covered.shards.iter().filter(|it| report.group_partitions.get(it) == Some(&true));
+            self.stored_at.lock().extend(stored.map(|shard| (*shard, covered.taken_at)));
+        }
+        if has_source {
+            report.notes.extend(snapshots.note(self.context.clock.ticks()));
         }
         self.store_report(&self.groups_report, &report);
-        if is_exact {
-            self.sync_offsets(&mut report).await;
+        if is_exact && !self.sync_offsets().await {
+            report.group_partitions.values_mut().for_each(|is_done| *is_done = false);
         }
         report
     }
 
-    /// Fsyncs the partitions of `__consumer_offsets` that `report` marks as done, and unmarks those whose
-    /// fsync fails. Nothing rewrites these offsets after a cutover, so they must survive a power failure on
-    /// all nodes.
-    async fn sync_offsets(&self, report: &mut Status) {
-        let done = report.group_partitions.iter_mut().filter(|(_, is_done)| **is_done);
-        let syncs = done.map(|(index, is_done)| async move {
-            let replica = self.context.replicas.by_name(&TopicPartition::new(OFFSETS_TOPIC, *index));
-            let pending_ack = replica.map(|replica| replica.request_sync());
-            *is_done = PendingAck::wait_all(pending_ack.as_slice(), DURABILITY_TIMEOUT).await[..]
-                == [ErrorCode::NONE];
-        });
-        join_all(syncs).await;
+    /// Syncs the mirrored partitions that this broker leads, and records up to which offset they are settled.
+    async fn settle(&self) {
+        let mut partitions = Vec::new();
+        let mut syncs = Vec::new();
+        for topic in self.topics().iter().filter(|topic| topic.state.follows_source()) {
+            for led in self.led_partitions_of(topic) {
+                if let Some(status) = self.partition_status(topic, &led)
+                    && led.progress.lock().problem.is_none()
+                    && let Some(sync) = led.replica.sync_committed(status.leader_epoch)
+                {
+                    partitions.push((led.clone(), (status.leader_epoch, status.stable_offset)));
+                    syncs.push(sync);
+                }
+            }
+        }
+        let codes = PendingAck::wait_all(&syncs, DURABILITY_TIMEOUT).await;
+        for ((led, settled), _) in partitions.into_iter().zip(codes).filter(|(_, code)| code.is_ok()) {
+            led.coverage.lock().settled = Some(settled);
+        }
+    }
+
+    /// Deletes the records that the source had deleted before this time.
+    fn follow_log_starts(&self, before: Millis) {
+        let now = self.context.clock.ticks();
+        let partitions: Vec<_> = self.led_partitions.lock().values().cloned().collect();
+        for led in partitions.iter().filter(|led| led.replica.settings().cleanup_delete) {
+            let start = led.progress.lock().source_start;
+            let start = start.filter(|start| *start > led.replica.view().log_start);
+            let due = led.coverage.lock().next_start(start, before, now);
+            if let Some(start) = due {
+                led.replica.follow_source_start(start);
+            }
+        }
+    }
+
+    /// Reads the offsets of this broker's groups, and then the end offsets that must be reached for them.
+    async fn take_snapshot(
+        &self,
+        source_metadata: &SourceMetadata,
+        is_exact: bool,
+        report: &mut Status,
+    ) -> Result<Snapshot, String> {
+        let mut snapshot = Snapshot { taken_at: self.context.clock.ticks(), ..Snapshot::default() };
+        let settings = &source_metadata.source.settings;
+        let image = self.context.image.get();
+        let has_positions = |name: &str| {
+            MirroredTopic::find(&image, &self.name, name).is_some_and(|it| it.holds_positions(settings))
+        };
+        snapshot.position_ends = source_metadata.ends(&has_positions, 0).await;
+        let (mut listed, errors) = source_metadata.list_groups().await;
+        if !errors.is_empty() {
+            self.refresh_requested.notify_one();
+        }
+        if listed.is_empty() && !errors.is_empty() {
+            return Err(errors.join("; "));
+        }
+        snapshot.is_awaited = !listed.is_empty() || !snapshot.position_ends.is_empty();
+        if report.group_partitions.is_empty() {
+            // `__consumer_offsets` does not exist yet. If it is needed, report one partition as not done, so
+            // that a planned cutover waits for a later round.
+            report.group_partitions.insert(0, listed.is_empty());
+            if !listed.is_empty() {
+                (self.context.create_offsets_topic)().await;
+            }
+        }
+        let is_led = |shard: &i32| report.group_partitions.get(shard) == Some(&true);
+        listed.retain(|group| is_led(&self.context.groups.partition_of(&group.id)));
+        let (groups, failures) = source_metadata.read_groups(listed, is_exact).await;
+        snapshot.groups = groups;
+        if errors.is_empty() && failures.is_empty() {
+            snapshot.shards = report.group_partitions.keys().copied().filter(is_led).collect();
+        }
+        report.notes.extend(errors.into_iter().chain(failures).map(Note::error));
+        if !snapshot.groups.is_empty() || !snapshot.position_ends.is_empty() {
+            snapshot.ends = self.output_ends(source_metadata).await?;
+        }
+        Ok(snapshot)
+    }
+
+    /// Returns the end offsets of all topics of the source that may have the output of a group.
+    async fn output_ends(&self, known: &SourceMetadata) -> Result<Offsets, String> {
+        // The output may be in a topic that was created a moment ago.
+        let current = known.source.verified_metadata(Some(&self.mirror.cluster_id)).await?;
+        let topics: BTreeMap<_, _> =
+            self.topics().into_iter().map(|it| (it.topic.name.clone(), it)).collect();
+        let is_wanted = |name: &str| {
+            current.source.settings.selects_topic(name)
+                && topics.get(name).is_none_or(|it| it.state.follows_source())
+        };
+        let mut ends = current.ends(&is_wanted, Offset::MAX).await;
+        for (at, end) in &mut ends {
+            let id = current.topics.get(&*at.topic).map(|it| it.id);
+            if topics.get(&at.topic).zip(id).is_some_and(|(it, id)| it.is_different_source_topic(id)) {
+                *end = Offset::MAX;
+            }
+        }
+        Ok(ends)
+    }
+
+    /// Fsyncs the partitions with offsets of groups that this broker leads. Nothing rewrites these offsets
+    /// after a cutover, so they must survive a power failure on all nodes. Returns false after a failure.
+    async fn sync_offsets(&self) -> bool {
+        let image = self.context.image.get();
+        let replicas = &self.context.replicas;
+        let topics =
+            [OFFSETS_TOPIC, SHARE_STATE_TOPIC].map(|name| replicas.topic_by_id(image.topic(name)?.id));
+        let led = topics.iter().flatten().flat_map(|it| it.replicas()).filter(|it| it.view().is_leader);
+        let syncs: Vec<_> = led.map(|replica| replica.request_sync()).collect();
+        PendingAck::wait_all(&syncs, DURABILITY_TIMEOUT).await.iter().all(|code| code.is_ok())
     }
 
     /// Returns each partition of `__consumer_offsets`, with true if this broker leads it.
@@ -139,221 +224,4 @@ impl MirrorLink {
         let partitions = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.iter());
         partitions.map(|(index, it)| (index, it.leader == self.context.replicas.node())).collect()
     }
-
-    /// Fetches the source's offsets of this broker's groups, commits them here, and adds each group's state
-    /// to `report`.
-    async fn copy_groups(&self, source_metadata: &SourceMetadata, is_exact: bool, report: &mut Status) {
-        let mut groups = self.list_groups(source_metadata, report).await;
-        report.group_partitions = self.group_partitions();
-        if report.group_partitions.is_empty() && !groups.is_empty() {
-            (self.context.create_offsets_topic)().await;
-            // `__consumer_offsets` did not exist yet. Report one of its partitions as not done, so that a
-            // planned cutover waits until a later run has copied the offsets.
-            report.group_partitions.insert(0, false);
-        }
-        // Keep only the groups that this broker coordinates.
-        groups.retain(|it| {
-            report.group_partitions.get(&self.context.groups.partition_of(&it.id)) == Some(&true)
-        });
-        let mut fetched = Vec::new();
-        for groups in groups.chunks(MAX_CONCURRENT_GROUPS) {
-            for result in join_all(
-                groups.iter().map(|group| fetch_group_offsets(&source_metadata.source, group, is_exact)),
-            )
-            .await
-            {
-                fetched.extend(result.map_err(|note| report.notes.insert(note)));
-            }
-        }
-        if fetched.is_empty() {
-            return;
-        }
-        let logs = self.merge_other_brokers(self.partition_report(), Action::Describe).await;
-        for groups in fetched.chunks(MAX_CONCURRENT_GROUPS) {
-            for (mut status, pending) in self.submit_commits(groups, &logs) {
-                // `Ok(true)` means that the coordinator has kept an offset of this cluster's clients.
-                match has_kept_local_offset(pending.outcome().await) {
-                    Ok(true) => status.state = status.state.max(GroupState::Local),
-                    Ok(false) => {}
-                    Err(ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => {
-                        status.state = GroupState::Behind
-                    }
-                    Err(code) => {
-                        status.state = GroupState::Behind;
-                        let text =
-                            format!("this cluster refuses the offsets of group {:?}: {code}", status.group);
-                        report.notes.insert(Note::of_topic(&status.topic, &text));
-                    }
-                }
-                report.groups.push(status);
-            }
-        }
-    }
-
-    /// Returns the selected groups of all source brokers. Adds a note to `report` for each failure, and for
-    /// each share group, which cannot be copied.
-    async fn list_groups(&self, source_metadata: &SourceMetadata, report: &mut Status) -> Vec<SourceGroup> {
-        // If a partition of `__consumer_offsets` has no leader, no broker lists its groups.
-        if source_metadata
-            .topics
-            .get(OFFSETS_TOPIC)
-            .is_some_and(|it| it.leaders.values().any(|(leader, _)| *leader < 0))
-        {
-            report.notes.insert(Note::error("some groups have no coordinator at the source".to_owned()));
-        }
-        let mut all = Vec::new();
-        for listed in
-            join_all(source_metadata.brokers.iter().map(|broker| source_metadata.source.groups(broker.id)))
-                .await
-        {
-            let (groups, share_groups) = listed.unwrap_or_else(|text| {
-                self.refresh_requested.notify_one();
-                report.notes.insert(Note::error(text));
-                Default::default()
-            });
-            all.extend(groups);
-            report.notes.extend(share_groups.iter().map(|id| {
-                Note::error(format!("the share group {id:?} cannot be copied. Add it to groups.exclude"))
-            }));
-        }
-        all
-    }
-
-    /// Submits the offsets to the coordinators, for all topics that are still being mirrored. `logs` has the
-    /// merged reports of all local leaders.
-    fn submit_commits(
-        &self,
-        groups: &[SourceGroupOffsets],
-        logs: &Status,
-    ) -> Vec<(GroupStatus, PendingResponse<OffsetCommitResult>)> {
-        let _committing = ottla_net::blocking::lock(&self.committing);
-        let image = self.context.image.get();
-        let mut submitted = Vec::new();
-        for group in groups {
-            for offsets in &group.topics {
-                let topic = MirroredTopic::find(&image, &self.name, &offsets.name);
-                let Some(topic) = topic.filter(|topic| topic.state == MirrorState::Mirroring) else {
-                    continue;
-                };
-                let (status, partitions) = clamp_offsets(group, offsets, logs);
-                let commit = OffsetCommit {
-                    group_id: group.id.clone(),
-                    generation_id: NO_GENERATION,
-                    member_id: Arc::default(),
-                    group_instance_id: None,
-                    retention_time_ms: None,
-                    knows_member_epochs: true,
-                    topics: vec![CommitTopic {
-                        name: topic.topic.name.clone(),
-                        topic_id: topic.topic.id,
-                        partitions,
-                    }],
-                };
-                // The coordinator overwrites local commits from before `since_ms`, when an existing topic
-                // became a mirror topic. A topic that the mirror has created has no such commits, whatever
-                // their timestamps say.
-                let since_ms = if topic.start_epoch.is_some() { topic.since.0 } else { i64::MIN };
-                let creator = StateCreator::Mirror(&self.name);
-                let pending = self.context.groups.submit_for(
-                    Some(&creator),
-                    &group.id,
-                    CommitMirroredOffsets { commit, since_ms },
-                );
-                submitted.push((status, pending));
-            }
-        }
-        submitted
-    }
-
-    /// Lowers the committed offsets of this broker's groups to at most these end offsets. The report has the
-    /// states that the topics had before this step, so that the caller can tell whether this broker had
-    /// already seen the cutover and stopped copying offsets.
-    pub(crate) async fn lower_offsets(&self, ends: &[(String, i32, Offset)]) -> Status {
-        let mut report = self.partition_report();
-        // Wait for any concurrent `submit_commits` that has seen an earlier topic state, so that its offsets
-        // reach the coordinator before they are lowered.
-        drop(ottla_net::blocking::lock(&self.committing));
-        let ends = ends
-            .iter()
-            .filter(|(.., end)| *end >= 0)
-            .filter(|(name, ..)| report.topics.get(name).is_some_and(|it| it.state().is_read_only()));
-        let ends = Arc::new(
-            ends.map(|(name, index, end)| (TopicPartition::new(name.as_str(), *index), *end)).collect(),
-        );
-        let all = self
-            .group_partitions()
-            .into_keys()
-            .map(|partition| self.lower_offsets_in_partition(partition, &ends));
-        report.group_partitions = join_all(all).await.into_iter().collect();
-        self.sync_offsets(&mut report).await;
-        report
-    }
-
-    /// Lowers the offsets in one partition of `__consumer_offsets`. Returns the partition, with true if that
-    /// succeeded for all its groups.
-    async fn lower_offsets_in_partition(
-        &self,
-        partition: i32,
-        ends: &Arc<BTreeMap<TopicPartition, Offset>>,
-    ) -> (i32, bool) {
-        let groups = &self.context.groups;
-        let listed = groups.submit_to(partition, ListGroups::new([].into_iter(), [].into_iter()));
-        let Ok(listed) = listed.outcome().await else { return (partition, false) };
-        let lowered = listed.into_iter().map(|group| {
-            groups
-                .submit_to(partition, CapMirroredOffsets { group_id: group.group_id, ends: ends.clone() })
-                .outcome()
-        });
-        (partition, join_all(lowered).await.iter().all(|outcome| *outcome == Ok(ErrorCode::NONE)))
-    }
-}
-
-/// Returns the state of a group in a topic, and its offsets, capped at what has been mirrored.
-fn clamp_offsets(
-    group: &SourceGroupOffsets,
-    offsets: &OffsetFetchResponseTopic,
-    logs: &Status,
-) -> (GroupStatus, Vec<CommitPartition>) {
-    let topic = offsets.name.to_string();
-    let mut status =
-        GroupStatus { group: group.id.to_string(), topic, state: GroupState::Ready, offset_sum: 0 };
-    let mut partitions = Vec::new();
-    for partition in offsets
-        .partitions
-        .iter()
-        .filter(|partition| partition.committed_offset >= 0 || partition.error_code != 0)
-    {
-        let source_offset = partition.committed_offset;
-        status.offset_sum = status.offset_sum.wrapping_add(source_offset);
-        let log = logs.partition(&offsets.name, partition.partition_index);
-        let state = match log
-            .and_then(|log| Some((log, log.clamp(source_offset, partition.committed_leader_epoch)?)))
-        {
-            // For example, the offset is pending in an open transaction at the source.
-            _ if partition.error_code != 0 => GroupState::Active,
-            None => GroupState::Behind,
-            Some((log, (offset, leader_epoch))) => {
-                let metadata = partition.metadata.as_deref().unwrap_or_default().into();
-                partitions.push(CommitPartition {
-                    partition: partition.partition_index,
-                    offset,
-                    leader_epoch,
-                    metadata,
-                });
-                log.group_state(source_offset, group.has_members)
-            }
-        };
-        status.state = status.state.max(state);
-    }
-    (status, partitions)
-}
-
-/// True if the coordinator has kept an offset because it belongs to clients of this cluster.
-fn has_kept_local_offset(outcome: Result<OffsetCommitResult, ErrorCode>) -> Result<bool, ErrorCode> {
-    let result = outcome?;
-    result.topics.into_iter().flatten().chain([result.error]).try_fold(false, |is_local, code| match code {
-        ErrorCode::NONE => Ok(is_local),
-        ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC => Ok(true),
-        code => Err(code),
-    })
 }

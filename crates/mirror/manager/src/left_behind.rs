@@ -6,15 +6,16 @@
 //!
 //! - A partition that this broker leads has grown at the source, although its topic is stopped. This is
 //!   logged, and shows as the partition's lag.
-//! - The source has records in a *missing* partition, which does not exist here and will not be created,
+//! - The source has records in a *missing* partition, which was never copied and will not be,
 //!   because the mirroring has stopped. Only the coordinating broker (the active one with the lowest id)
 //!   checks this, and adds a [`Note`] to the mirror's status.
 
 use std::sync::Arc;
 
 use ottla_client::OffsetSpec;
+use ottla_config::mirror::TopicMirror;
 use ottla_mirror_core::{Note, Status};
-use ottla_mirror_state::stored::MirroredTopic;
+use ottla_mirror_state::{EPOCH_GAP, stored::MirroredTopic};
 use ottla_types::{FirstFew, MirrorState, NodeId, TopicPartition, millis};
 use tokio::time::sleep;
 use tracing::warn;
@@ -81,9 +82,14 @@ impl MirrorLink {
     /// Returns the source partitions that will never be mirrored, with their leaders.
     fn missing_partitions(&self, source_metadata: &SourceMetadata) -> Vec<(TopicPartition, NodeId)> {
         let is_stopped = self.is_stopped();
+        let image = self.context.image.get();
         let mut missing = Vec::new();
         for (name, source_topic) in &source_metadata.topics {
-            if let Some(count) = self.final_partition_count(name, is_stopped)
+            // After a failback, the source mirrors our new topics, which gives them high leader epochs there.
+            let is_ours = source_topic.leaders.values().any(|(_, epoch)| *epoch >= EPOCH_GAP)
+                && image.topic(name).is_some()
+                && TopicMirror::of(image.topic_config(name)).is_none();
+            if let Some(count) = self.final_partition_count(name, is_stopped).filter(|_| !is_ours)
                 && source_metadata.source.settings.selects_topic(name)
             {
                 for (index, (leader, _)) in source_topic.leaders.range(count..) {
@@ -102,7 +108,7 @@ impl MirrorLink {
             Some(mirrored) => {
                 (mirrored.state == MirrorState::Stopped).then(|| mirrored.topic.partition_count())
             }
-            None => (is_stopped && image.topic(name).is_none()).then_some(0),
+            None => (is_stopped && TopicMirror::of(image.topic_config(name)).is_none()).then_some(0),
         }
     }
 

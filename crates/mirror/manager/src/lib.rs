@@ -8,12 +8,14 @@
 //! |---|---|---|
 //! | `mirrors` | starts links, and answers queries | each broker |
 //! | `source`, `check` | send requests to the source | each broker |
+//! | `producers` | checks for producer ids that a new source may also use | each broker |
 //! | `routes`, `fetcher` | copy batches | the leader of each partition |
 //! | `groups` | copies offsets | the coordinator of each group |
-//! | `topics` | copies topics, configs and ACLs | the running broker with the lowest id |
-//! | `cutover` | makes topics writable (cutover) | the same, with the help of leaders and coordinators |
+//! | `topics`, `access` | copy topics, configs and ACLs | the running broker with the lowest id |
 //! | `left_behind` | reports records that only the source has | the same, and the leader of each partition |
+//! | `cutover` | compares end offsets for a planned cutover | the leader of each partition |
 
+mod access;
 mod check;
 mod cutover;
 mod fetcher;
@@ -22,6 +24,7 @@ mod left_behind;
 mod link;
 mod metrics;
 mod mirrors;
+mod producers;
 pub mod requests;
 mod routes;
 mod source;

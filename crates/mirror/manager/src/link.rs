@@ -12,26 +12,28 @@
 //! - `alter`, which asks the controller to change the mirror's state in the metadata.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use futures::future::BoxFuture;
 use ottla_client::{Client, Error, PeerOptions};
-use ottla_coordinator_manager::Coordinators;
+use ottla_coordinator_manager::{Coordinators, ShareStateClient};
 use ottla_membership::{broker_client, controller::ActiveController};
 use ottla_metadata::ImageCell;
 use ottla_metrics::Counter;
-use ottla_mirror_core::{Action, MirrorProblem, Note, PartitionStatus, Progress, Status, TopicStatus};
+use ottla_mirror_core::{
+    Action, DOUBT, MirrorProblem, Note, PartitionStatus, Progress, Status, TopicStatus,
+    compare::DifferenceKind,
+    snapshots::{LeaderCoverage, Snapshots},
+};
 use ottla_mirror_state::{
     MirrorChange,
     stored::{Mirror, MirroredTopic},
 };
 use ottla_replica_manager::{Replica, ReplicaManager};
-use ottla_types::{
-    Backoff, Clock, Millis, MirrorState, NodeId, Offset, ProducerId, TopicPartitionId, millis,
-};
+use ottla_types::{Backoff, Clock, Millis, MirrorState, NodeId, TopicPartitionId, millis};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
@@ -46,12 +48,8 @@ use crate::{
 
 /// Backoff between two requests for the source's metadata. It grows while the metadata stays the same.
 const REFRESH_PAUSE: Backoff = Backoff::from_millis(100, 2_000);
-/// How many times per `delete.retention.ms` the metadata records when a compacted mirror topic was last
-/// caught up. A new leader needs that time to tell whether the source may have removed a tombstone that was
-/// not copied.
-const STEPS_PER_RETENTION: i64 = 8;
-/// Minimum time in milliseconds between two such updates.
-const MIN_STEP_MS: i64 = 5_000;
+/// Milliseconds for which a cutover reports an ACL that the mirror has deleted.
+const RECENT_MS: i64 = 86_400_000;
 
 /// The components of a broker that mirrors use.
 pub struct MirrorContext {
@@ -63,6 +61,8 @@ pub struct MirrorContext {
     pub replicas: Arc<ReplicaManager>,
     /// This broker's group coordinators.
     pub groups: Arc<Coordinators>,
+    /// Reads the start offsets of share groups.
+    pub share_states: Arc<ShareStateClient>,
     /// Asks the controller to create `__consumer_offsets`. A failure is only logged.
     pub create_offsets_topic: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
     /// Sends this broker's requests to the controller.
@@ -78,26 +78,13 @@ pub struct MirrorContext {
 /// A mirrored partition that this broker leads.
 pub(crate) struct LedPartition {
     pub(crate) replica: Arc<Replica>,
+    /// Identifies the period of mirroring. See [`MirroredTopic::start_epoch`].
+    start_epoch: Option<ottla_types::LeaderEpoch>,
     pub(crate) progress: Mutex<Progress>,
-    /// The transactions that the cutover has aborted.
-    pub(crate) aborted: Mutex<Vec<(Offset, ProducerId)>>,
+    pub(crate) coverage: Mutex<LeaderCoverage>,
 }
 
 impl LedPartition {
-    /// Returns the time at which the present log was last caught up, according to the metadata. See
-    /// [`MirroredTopic::complete_at`].
-    pub(crate) fn complete_at(&self, topic: &MirroredTopic) -> Option<Millis> {
-        topic.complete_at(self.replica.name().partition, self.replica.view().log_end)
-    }
-
-    /// True if the metadata should record that this partition was caught up at `time`: the topic is
-    /// compacted, and the stored time is missing or too old (see [`STEPS_PER_RETENTION`]).
-    fn is_worth_storing(&self, topic: &MirroredTopic, time: Millis) -> bool {
-        let configs = self.replica.settings();
-        let step = (configs.delete_retention_ms / STEPS_PER_RETENTION).max(MIN_STEP_MS);
-        configs.cleanup_compact && self.complete_at(topic).is_none_or(|stored| time.since(stored) > step)
-    }
-
     /// Stores a problem, and logs each new kind of failure.
     pub(crate) fn report_problem(&self, problem: MirrorProblem) {
         let before = self.progress.lock().record_problem(problem.clone());
@@ -128,12 +115,13 @@ pub(crate) struct MirrorLink {
     pub(crate) missing_report: Mutex<Status>,
     /// Serializes the runs that copy topics, so that an older run cannot undo a newer one.
     pub(crate) topics_lock: tokio::sync::Mutex<()>,
-    /// Serializes the runs that copy offsets, for the same reason.
-    pub(crate) groups_lock: tokio::sync::Mutex<()>,
-    /// Held from the check that a topic is still being mirrored until its offsets are submitted to the
-    /// coordinator, so that a cutover can wait for these offsets before it lowers them.
-    pub(crate) committing: Mutex<()>,
+    /// The offsets that wait to be stored. The lock serializes the runs that copy offsets.
+    pub(crate) snapshots: tokio::sync::Mutex<Snapshots>,
+    /// For each partition of `__consumer_offsets`, the monotonic time of the last snapshot that was stored.
+    pub(crate) stored_at: Mutex<BTreeMap<i32, Millis>>,
     pub(crate) copied_bytes: Counter,
+    /// Number of offsets that the source has deleted before they were copied.
+    pub(crate) skipped_records: Counter,
     /// Monotonic time until which the throttle allows no fetch.
     pub(crate) throttled_until: Mutex<Duration>,
     brokers: Client,
@@ -159,9 +147,10 @@ impl MirrorLink {
             groups_report: Mutex::default(),
             missing_report: Mutex::default(),
             topics_lock: tokio::sync::Mutex::default(),
-            groups_lock: tokio::sync::Mutex::default(),
-            committing: Mutex::default(),
+            snapshots: tokio::sync::Mutex::default(),
+            stored_at: Mutex::default(),
             copied_bytes: Counter::default(),
+            skipped_records: Counter::default(),
             throttled_until: Mutex::default(),
         }
     }
@@ -229,6 +218,19 @@ impl MirrorLink {
         MirroredTopic::all(&self.context.image.get(), &self.name)
     }
 
+    /// True if the settings no longer select this topic.
+    pub(crate) fn is_excluded(&self, topic: &MirroredTopic) -> bool {
+        self.source.get().is_some_and(|source| !source.settings.selects_topic(&topic.topic.name))
+    }
+
+    /// Returns the ACLs that the mirror has deleted within [`RECENT_MS`].
+    pub(crate) fn deleted_acls(&self) -> Vec<String> {
+        let image = self.context.image.get();
+        let mut deleted = Mirror::find(&image, &self.name).ok().flatten().unwrap_or_default().deleted_acls;
+        deleted.retain(|(time, _)| self.context.clock.wall().since(Millis(*time)) < RECENT_MS);
+        deleted.into_iter().map(|(_, acl)| acl).collect()
+    }
+
     /// True if the mirror is stopped, deleted, or unreadable in the metadata.
     pub(crate) fn is_stopped(&self) -> bool {
         !matches!(Mirror::find(&self.context.image.get(), &self.name), Ok(Some(mirror)) if !mirror.is_stopped)
@@ -249,13 +251,14 @@ impl MirrorLink {
             let new_led_partition = || {
                 Arc::new(LedPartition {
                     replica: replica.clone(),
+                    start_epoch: topic.start_epoch,
                     progress: Mutex::default(),
-                    aborted: Mutex::default(),
+                    coverage: Mutex::default(),
                 })
             };
             let led = led_partitions.entry(replica.id()).or_insert_with(new_led_partition);
-            // The replica was recreated, so the progress of the previous one no longer applies.
-            if !Arc::ptr_eq(&led.replica, replica) {
+            // The replica was recreated or has been writable, so the previous progress no longer applies.
+            if !Arc::ptr_eq(&led.replica, replica) || led.start_epoch < topic.start_epoch {
                 *led = new_led_partition();
             }
             led.clone()
@@ -284,46 +287,55 @@ impl MirrorLink {
                 }
             }
             let state = topic.state.name().to_owned();
-            status.topics.insert(topic.topic.name.to_string(), TopicStatus { state, partitions });
+            status.topics.insert(
+                topic.topic.name.to_string(),
+                TopicStatus {
+                    state,
+                    partitions,
+                    is_in_doubt: topic.is_in_doubt,
+                    is_excluded: self.is_excluded(&topic),
+                },
+            );
         }
         status
     }
 
-    fn partition_status(&self, topic: &MirroredTopic, led: &LedPartition) -> Option<PartitionStatus> {
+    pub(crate) fn partition_status(
+        &self,
+        topic: &MirroredTopic,
+        led: &LedPartition,
+    ) -> Option<PartitionStatus> {
         let view = led.replica.view();
         let log = led.replica.mirrored_log()?;
         // After a cutover, the mirrored records end where the first epoch with local writes begins.
         let is_own = |epoch| topic.own_epoch.is_some_and(|own| epoch >= own);
         let own_start = log.epochs.entries().iter().find(|(epoch, _)| is_own(*epoch));
-        // Without such an epoch, all committed records are mirrored ones.
-        let offset = own_start.map_or(view.high_watermark, |(_, start)| *start);
-        let mut progress = led.progress.lock();
-        if topic.state == MirrorState::Starting {
-            // A writable topic is about to be mirrored, so discard any progress from an earlier period of
-            // mirroring. This reset cannot be missed, because the topic leaves `Starting` only after all its
-            // leaders have reported.
-            *progress = Progress::default();
-        }
-        let problem = match topic.state {
-            MirrorState::Starting if log.has_open_transactions => Some(MirrorProblem::OwnTransaction),
-            MirrorState::Starting => Some(MirrorProblem::Starting),
-            MirrorState::Mirroring => {
-                progress.problem.clone().or(view.has_stale_high_watermark.then_some(MirrorProblem::Unchecked))
-            }
-            _ => None,
-        };
+        // Without such an epoch, all records are mirrored ones, and a cutover keeps those in flight too.
+        let end = if topic.own_epoch.is_some() { view.log_end } else { view.high_watermark };
+        let offset = own_start.map_or(end, |(_, start)| *start);
+        let progress = led.progress.lock();
+        let problem =
+            progress.problem.clone().or(view.has_stale_high_watermark.then_some(MirrorProblem::Unchecked));
+        let problem = problem.filter(|_| topic.state == MirrorState::Mirroring);
+        let is_valid = problem.is_none() && topic.state.follows_source();
+        let settled =
+            led.coverage.lock().settled.filter(|(epoch, _)| is_valid && *epoch == view.leader_epoch);
         let mut status = PartitionStatus {
+            log_start: view.log_start,
+            settled: settled.map(|(_, offset)| offset),
             leader_epoch: view.leader_epoch,
             offset,
             last_epoch: log.epochs.epoch_of(offset - 1).unwrap_or(-1),
             problem,
-            is_sealed: log.is_sealed,
-            complete_at: progress
-                .complete_at()
-                .filter(|(_, time)| led.is_worth_storing(topic, *time))
-                .map(|(end, time)| (end, time.0)),
+            is_writable: log.is_writable,
+            source_start: progress.source_start,
+            // A formerly writable topic has run its own retention, and compaction is local too.
+            follows_start: topic.start_epoch.is_none()
+                && !topic.has_own_retention
+                && !led.replica.settings().cleanup_compact,
+            stable_offset: view.last_stable_offset,
             has_open_transactions: log.has_open_transactions,
-            aborted: led.aborted.lock().clone(),
+            aborted: log.aborted,
             ..PartitionStatus::default()
         };
         progress.describe(&mut status, self.context.clock.wall());
@@ -336,11 +348,20 @@ impl MirrorLink {
         if !self.is_stopped() {
             status.merge(self.topics_report.lock().clone());
             status.merge(self.groups_report.lock().clone());
+            let now = self.context.clock.ticks();
+            status.snapshot_ages =
+                self.stored_at.lock().iter().map(|(at, time)| (*at, now.since(*time))).collect();
             let error = self.source_metadata.borrow().clone().and_then(Result::err);
+            status.is_source_down = error.is_some();
             status.notes.extend(error.map(Note::error));
         }
         status.merge(self.partition_report());
-        status
+        let doubted = status.copied_topics().filter(|(_, topic)| topic.is_in_doubt);
+        let doubts = Vec::from_iter(
+            doubted.map(|(name, _)| Note::difference(DifferenceKind::Compaction, Some(name), DOUBT)),
+        );
+        status.notes.extend(doubts);
+        Status { deleted_acls: self.deleted_acls(), ..status }
     }
 
     /// Sends `action` to the other running brokers, and merges their responses into this broker's `status`.

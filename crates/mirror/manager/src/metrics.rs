@@ -19,25 +19,25 @@ const TOPIC_METRICS: [TopicMetric; 4] = [
     TopicMetric {
         name: "ottla_mirror_lag_records",
         help: "Offsets that are not mirrored yet; NaN if that is unknown",
-        is_shown: MirrorState::precedes_cutover,
+        is_shown: MirrorState::follows_source,
         add: |sum, it| Some(sum + it.lag? as f64),
     },
     TopicMetric {
         name: "ottla_mirror_lag_seconds",
         help: "Time since the mirror topic was last caught up; NaN if that is unknown",
-        is_shown: MirrorState::precedes_cutover,
+        is_shown: MirrorState::follows_source,
         add: |most, it| Some(most.max(it.lag_ms? as f64 / 1000.0)),
     },
     TopicMetric {
         name: "ottla_mirror_failed_partitions",
         help: "Partitions that are not copied until an operator acts",
-        is_shown: MirrorState::precedes_cutover,
+        is_shown: MirrorState::follows_source,
         add: |sum, it| Some(sum + f64::from(it.problem.as_ref().is_some_and(MirrorProblem::is_failure))),
     },
     TopicMetric {
         name: "ottla_mirror_left_behind_records",
         help: "Offsets that only the source has after the cutover; NaN if that is unknown",
-        is_shown: |state| !state.precedes_cutover(),
+        is_shown: |state| !state.follows_source(),
         add: |sum, it| Some(sum + it.lag? as f64),
     },
 ];
@@ -75,6 +75,11 @@ impl MetricsSource for Mirrors {
         let mut family = text.counter("ottla_mirror_copied_bytes_total", "Bytes of the copied batches");
         for link in &links {
             family.sample(&mirror_labels(&link.name), link.copied_bytes.get());
+        }
+        let help = "Offsets that the source has deleted before they were copied";
+        let mut family = text.counter("ottla_mirror_skipped_records_total", help);
+        for link in &links {
+            family.sample(&mirror_labels(&link.name), link.skipped_records.get());
         }
     }
 }

@@ -47,7 +47,7 @@ impl Mirrors {
 
     /// Starts a link for each new mirror, stops those of deleted mirrors, and replaces those whose settings
     /// have changed.
-    fn update_links(&self, image: &Image, tasks: &mut BTreeMap<String, [Task; 7]>) {
+    fn update_links(&self, image: &Image, tasks: &mut BTreeMap<String, Vec<Task>>) {
         let find = |name: &str| {
             let found = Mirror::find(image, name).inspect_err(|why| error!("The mirror {name} stops: {why}"));
             Some((name.to_owned(), found.ok()??))
@@ -79,6 +79,10 @@ impl Mirrors {
         let mut links = self.links();
         links.retain(|link| query.mirror.is_empty() || link.name == query.mirror);
         let context = self.context.clone();
+        let limit = match query.action {
+            Action::CompareAccess { timeout_ms } => Duration::from_millis(timeout_ms).min(ACTION_TIMEOUT),
+            _ => ACTION_TIMEOUT,
+        };
         let work = async move {
             let status = match (query.action, links.first()) {
                 (Action::Check(values), _) => check(&query.mirror, &values, &context).boxed().await?,
@@ -89,29 +93,22 @@ impl Mirrors {
                 // `true`: a planned cutover needs an exact copy.
                 (Action::CopyOffsets, Some(link)) => link.copy_offsets(true).boxed().await,
                 (Action::CompareEndOffsets, Some(link)) => link.compare_end_offsets().boxed().await?,
-                (Action::WriteCutoverMarkers(topics), Some(link)) => {
-                    link.write_cutover_markers(&topics).await
-                }
-                (Action::LowerOffsets(ends), Some(link)) => link.lower_offsets(&ends).await,
+                (Action::CompareAccess { .. }, Some(link)) => link.compare_access().boxed().await?,
             };
             Ok(vec![status])
         };
-        let timeout_error =
-            || Err(format!("the source or a coordinator has not answered in {ACTION_TIMEOUT:?}"));
-        async move { tokio::time::timeout(ACTION_TIMEOUT, work).await.unwrap_or_else(|_| timeout_error()) }
-            .boxed()
+        let timeout_error = move || Err(format!("the source or a coordinator has not answered in {limit:?}"));
+        async move { tokio::time::timeout(limit, work).await.unwrap_or_else(|_| timeout_error()) }.boxed()
     }
 }
 
-/// Each job has its own task, so that an unreachable source cannot delay a cutover.
-fn start_tasks(link: &Arc<MirrorLink>) -> [Task; 7] {
-    [
+/// Each job has its own task, so that a slow one cannot delay the others.
+fn start_tasks(link: &Arc<MirrorLink>) -> Vec<Task> {
+    vec![
         Task::start("mirror-source", link.clone().watch_source().boxed()),
         Task::start("mirror-routes", link.clone().manage_fetchers().boxed()),
         Task::start("mirror-topics", link.clone().follow_topics().boxed()),
         Task::start("mirror-groups", link.clone().follow_groups().boxed()),
-        Task::start("mirror-offsets", link.clone().renew_offsets().boxed()),
-        Task::start("mirror-cutover", link.clone().finish_cutovers().boxed()),
         Task::start("mirror-ends", link.clone().watch_ends().boxed()),
     ]
 }

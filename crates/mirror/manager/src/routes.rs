@@ -144,14 +144,16 @@ fn route_partition(
     let broker = source_metadata.brokers.iter().find(|broker| broker.id == leader);
     let broker = broker
         .ok_or_else(|| MirrorProblem::Waiting("the partition has no leader at the source".to_owned()))?;
+    // Until its first update, a topic that was set aside has outdated configs, which could compact records.
+    topic.source_id.ok_or(MirrorProblem::Unchecked)?;
     let configs = led.replica.settings();
+    let view = led.replica.view();
     let params = CursorParams {
-        leader_epoch: led.replica.view().leader_epoch,
+        leader_epoch: view.leader_epoch,
         start_epoch: topic.start_epoch,
-        tombstone_ms: configs.cleanup_compact.then_some(configs.delete_retention_ms),
-        follows_deletions: configs.cleanup_delete && source_metadata.source.settings.follows_deletions(),
-        complete_at: led.complete_at(topic),
-        consent: topic.consent(index),
+        tombstone_ms: (configs.cleanup_compact && !topic.is_in_doubt).then_some(configs.delete_retention_ms),
+        complete_at: topic.complete_at(index, view.log_end),
+        holds_positions: topic.holds_positions(&source_metadata.source.settings),
     };
     let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(led.replica.name());
     Ok((

@@ -7,24 +7,20 @@ use std::{
 };
 
 use futures::future::try_join_all;
+use ottla_bucket::aws_identity;
 use ottla_client::{
-    Client, ClientOptions, ConfigScope, Destination, Error, Node, PeerOptions, Resource, text, topic_name,
+    Client, ClientOptions, ConfigScope, Destination, Error, Node, PeerOptions, Resource, topic_name,
 };
-use ottla_codec::messages::{
-    DescribeGroupsRequest, ListGroupsRequest, MetadataRequest, MetadataResponse, OffsetFetchRequest,
-    metadata_request::MetadataRequestTopic, offset_fetch_response::OffsetFetchResponseTopic,
-};
+use ottla_codec::messages::{MetadataRequest, MetadataResponse, metadata_request::MetadataRequestTopic};
 use ottla_config::{ConfigSource, MemoryPool};
 use ottla_mirror_core::{
+    Note,
     drain::SourceLeaders,
     topics::{CopiedConfigs, SourceTopic},
 };
 use ottla_mirror_state::{Acl, Settings, Values};
-use ottla_net::{
-    Tls,
-    peer::{Connections, PeerSecurity, SaslAuthenticator},
-};
-use ottla_sasl_providers::SystemCredentials;
+use ottla_net::peer::{Connections, PeerSecurity};
+use ottla_sasl_providers::{MskSigner, client_security};
 use ottla_service::block_in_place;
 use ottla_types::{ErrorCode, NodeId, TopicId, is_topic_name};
 use parking_lot::Mutex;
@@ -38,12 +34,27 @@ const METADATA_BROKER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a connection without any packet. It is generous, because a network link between regions stalls
 /// for longer than one within a cluster.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(20);
+/// A response of the source may fill the broker's memory divided by this. A longer one is skipped, and its
+/// request fails.
+const RESPONSE_DIVISOR: usize = 16;
+/// Upper bound in bytes for that size.
+const MAX_RESPONSE_BYTES: usize = 100 << 20;
 /// First version of Metadata whose leader epochs are always current (KAFKA-9212).
 const RELIABLE_EPOCHS: i16 = 9;
 /// Maximum number of topics in one DescribeConfigs request. Longer lists are split.
-const MAX_DESCRIBED: usize = 200;
+pub(crate) const MAX_DESCRIBED: usize = 200;
 /// Maximum number of brokers whose metadata is checked concurrently.
 const MAX_CONFIRMING: usize = 8;
+
+const NO_CONFIGS: &str = "the source does not describe the configs of its topics, so they are created here \
+    with cleanup.policy=delete and unlimited retention. Set their configs after the cutover";
+const NO_ACLS: &str = "the source does not list ACLs, so none are copied. Grant the permissions here";
+
+/// True if the source lacks an API. Hosted services also advertise some that they then refuse for everyone.
+pub(crate) fn is_unsupported(error: &Error) -> bool {
+    [ErrorCode::UNSUPPORTED_VERSION, ErrorCode::INVALID_REQUEST, ErrorCode::POLICY_VIOLATION]
+        .contains(&error.code())
+}
 
 /// The connections to a source.
 pub(crate) struct Source {
@@ -52,6 +63,9 @@ pub(crate) struct Source {
     /// Creates dedicated connections for the fetchers, because their requests block while they wait for
     /// records.
     pub(crate) fetchers: Connections<NodeId>,
+    security: Arc<PeerSecurity>,
+    /// The warnings about missing APIs, each with true if it applied to the last request.
+    missing_apis: Mutex<BTreeMap<&'static str, bool>>,
     metadata_broker: Mutex<MetadataBroker>,
 }
 
@@ -126,37 +140,32 @@ impl SourceMetadata {
     }
 }
 
-/// A selected group of the source.
-pub(crate) struct SourceGroup {
-    pub(crate) id: String,
-    coordinator: NodeId,
-    /// Empty before Kafka 2.6.
-    state: String,
-}
-
 impl Source {
     /// Validates the settings and reads their key stores. No connection is made before the first request.
     pub(crate) fn open(name: &str, values: &Values, context: &MirrorContext) -> Result<Arc<Self>, String> {
         let settings = block_in_place(|| Settings::parse(values))?;
-        // `false` means that these TLS settings only connect, and accept no connections.
-        let tls = settings.tls.clone().map(|tls| block_in_place(|| Tls::new("mirror", tls, false)));
-        let tls = tls.transpose().map_err(|error| error.problem().to_string())?;
-        let auth = settings.auth.clone().map(|auth| {
-            SaslAuthenticator::new(
-                Arc::new(auth),
-                SystemCredentials::new(context.clock.clone()),
-                (context.random)(),
-            )
-        });
+        let config = context.replicas.config();
+        let security = settings.security.clone().on_broker(&config)?;
+        let msk =
+            MskSigner { identity: aws_identity, allowed_domains: Some(config.mirror_iam_domains.clone()) };
+        let security =
+            block_in_place(|| client_security(security, msk, context.clock.clone(), (context.random)()));
+        let security = Arc::new(security?);
+        let memory = config.memory.of(MemoryPool::Followers);
+        let max_response_bytes =
+            (memory.max(config.memory.total.bytes / RESPONSE_DIVISOR) + (1 << 20)).min(MAX_RESPONSE_BYTES);
+        // The tail cache and its readers keep responses alive, up to twice its size.
+        let budget = max_response_bytes + memory + 2 * config.memory.of(MemoryPool::TailCache);
         let peers = PeerOptions {
+            max_response_bytes,
+            response_memory: Some(Arc::new(tokio::sync::Semaphore::new(budget))),
             client_id: format!("ottla-mirror-{name}").into(),
             request_timeout: TIMEOUT,
             network_timeout: NETWORK_TIMEOUT,
-            security: Arc::new(PeerSecurity::new(tls, auth)),
+            security: security.clone(),
             is_optional: true,
             ..PeerOptions::default()
         };
-        let memory = context.replicas.config().memory.of(MemoryPool::Followers);
         let fetchers = Connections::new(peers.clone(), memory.min(4 * settings.response_bytes));
         let bootstrap = settings.servers.clone();
         let options = ClientOptions { bootstrap, controllers: false, peers, timeout: TIMEOUT, notice: None };
@@ -164,6 +173,8 @@ impl Source {
             settings,
             client: Client::new(options),
             fetchers,
+            security,
+            missing_apis: Mutex::default(),
             metadata_broker: Mutex::default(),
         }))
     }
@@ -173,6 +184,7 @@ impl Source {
         self: &Arc<Self>,
         expected: Option<&str>,
     ) -> Result<SourceMetadata, String> {
+        block_in_place(|| self.security.reload_files());
         let metadata = self.metadata().await.map_err(|error| format!("cannot reach the source: {error}"))?;
         if let Some(expected) = expected.filter(|id| **id != metadata.cluster_id) {
             self.metadata_broker.lock().is_usable = false;
@@ -226,7 +238,12 @@ impl Source {
                     )
                 });
                 let name = topic.name.as_ref().filter(|name| is_topic_name(name))?.to_string();
-                Some((name, SourceTopic { id: TopicId(topic.topic_id), leaders: leaders.collect() }))
+                let replicas =
+                    topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min()?;
+                Some((
+                    name,
+                    SourceTopic { id: TopicId(topic.topic_id), leaders: leaders.collect(), replicas },
+                ))
             });
         let cluster_id = response.cluster_id.as_deref().unwrap_or_default().escape_debug().to_string();
         SourceMetadata { source: self.clone(), cluster_id, brokers, topics: topics.collect() }
@@ -242,27 +259,46 @@ impl Source {
             let resources: Vec<_> =
                 names.iter().map(|name| Resource::new(ConfigScope::Topic, *name)).collect();
             let described = self.client.describe_configs(&resources, None, false).await;
-            for config in described.map_err(|error| format!("cannot read the source's configs: {error}"))? {
-                let config = config.map_err(|error| format!("DescribeConfigs fails at the source: {error}"));
-                all.push(config.and_then(|config| {
+            let described = match described {
+                Err(error) if is_unsupported(&error) => vec![Err(error); names.len()],
+                other => other.map_err(|error| format!("cannot read the source's configs: {error}"))?,
+            };
+            all.extend(described.into_iter().map(|config| match config {
+                Err(error) if is_unsupported(&error) => Ok(CopiedConfigs::unknown(&self.settings)),
+                Err(error) => Err(format!("DescribeConfigs fails at the source: {error}")),
+                Ok(config) => {
                     let entries = config.0.iter().filter_map(|entry| {
                         let is_own = entry.config_source == ConfigSource::DynamicTopic as i8;
                         Some((entry.name.as_str(), entry.value.as_deref()?, is_own))
                     });
                     CopiedConfigs::choose(&self.settings, &entries.collect::<Vec<_>>())
-                }));
-            }
+                }
+            }));
         }
+        self.missing_apis.lock().insert(NO_CONFIGS, all.iter().flatten().any(|it| it.is_unknown));
         Ok(all)
     }
 
-    /// Returns the ACLs to copy. `None` if the source has no authorizer, or if ACLs are not copied.
+    /// Returns a warning for each API that the source lacks.
+    pub(crate) fn warnings(&self) -> Vec<Note> {
+        self.missing_apis
+            .lock()
+            .iter()
+            .filter(|it| *it.1)
+            .map(|it| Note::warning((*it.0).to_owned()))
+            .collect()
+    }
+
+    /// Returns the ACLs to copy. `None` if the source has no authorizer or no such API, or if ACLs are not
+    /// copied.
     pub(crate) async fn acls(&self) -> Result<Option<BTreeSet<Acl>>, String> {
         if self.settings.acls.is_off() {
             return Ok(None);
         }
-        let resources = match self.client.acls(None).await {
-            Err(error) if error.code() == ErrorCode::SECURITY_DISABLED => return Ok(None),
+        let listed = self.client.acls(None).await;
+        self.missing_apis.lock().insert(NO_ACLS, listed.as_ref().is_err_and(is_unsupported));
+        let resources = match listed {
+            Err(error) if error.code() == ErrorCode::SECURITY_DISABLED || is_unsupported(&error) => return Ok(None),
             listed => listed.map_err(|error| {
                 format!("cannot list the source's ACLs: {error}. Allow Describe on that cluster, or set acls.include=")
             })?,
@@ -279,57 +315,5 @@ impl Source {
             })
         });
         Ok(Some(all.filter(|acl| self.settings.acls.selects(acl)).collect()))
-    }
-
-    /// Returns the selected groups that one broker coordinates. The ids of share groups are returned
-    /// separately.
-    pub(crate) async fn groups(
-        &self,
-        coordinator: NodeId,
-    ) -> Result<(Vec<SourceGroup>, Vec<String>), String> {
-        let failed = |error| format!("cannot list the groups of the source's broker {coordinator}: {error}");
-        let listed = self
-            .client
-            .once_in_versions(0..=5, Destination::Node(coordinator), |_| ListGroupsRequest::default());
-        let (_, mut response) = listed.await.map_err(failed)?;
-        Error::check(response.error_code, None).map_err(failed)?;
-        response.groups.retain(|group| self.settings.selects_group(&group.group_id));
-        let share_groups =
-            response.groups.extract_if(.., |group| group.group_type.eq_ignore_ascii_case("share"));
-        let share_groups = share_groups.map(|group| group.group_id.to_string()).collect();
-        let groups = response.groups.iter().map(|group| SourceGroup {
-            id: group.group_id.to_string(),
-            coordinator,
-            state: group.group_state.to_string(),
-        });
-        Ok((groups.collect(), share_groups))
-    }
-
-    /// Returns all committed offsets of a group. With `is_exact`, offsets that are pending in an open
-    /// transaction have an error code.
-    pub(crate) async fn offsets(
-        &self,
-        group: &SourceGroup,
-        is_exact: bool,
-    ) -> Result<Vec<OffsetFetchResponseTopic>, Error> {
-        let request = |version| {
-            let request = OffsetFetchRequest::default().with_group_id(text(&group.id).into());
-            request.with_topics(None).with_require_stable(is_exact && version >= 7)
-        };
-        let (_, response) =
-            self.client.once_in_versions(2..=7, Destination::Node(group.coordinator), request).await?;
-        Error::check(response.error_code, None).map(|()| response.topics)
-    }
-
-    /// True if a group has members.
-    pub(crate) async fn has_members(&self, group: &SourceGroup) -> Result<bool, Error> {
-        if !group.state.is_empty() {
-            return Ok(!["Empty", "Dead"].contains(&group.state.as_str()));
-        }
-        let request = |_| DescribeGroupsRequest::default().with_groups(vec![text(&group.id).into()]);
-        let (_, response) =
-            self.client.once_in_versions(0..=5, Destination::Node(group.coordinator), request).await?;
-        response.groups.iter().try_for_each(|group| Error::check(group.error_code, None))?;
-        Ok(response.groups.iter().any(|group| !group.members.is_empty()))
     }
 }

@@ -6,22 +6,24 @@
 //!
 //! 1. Select the source's topics that are already mirrored, or that match the mirror's settings and do not
 //!    exist here.
-//! 2. Copy the ACLs. If that fails, no topic is created, because it would be readable without its ACLs.
+//! 2. Copy the ACLs. A topic is not created without its ACLs, because it would be readable.
 //! 3. Fetch the topics' configs from the source, and the status of each partition from its local leader.
-//! 4. Create the new topics, and update the configs and partition counts of the others. An update also moves
-//!    a formerly writable topic from `Starting` to `Mirroring` once its local transactions have ended, and
-//!    stores when a compacted topic was last caught up (`complete_at`).
+//! 4. Create the new topics, and update the configs and partition counts of the others. An update also stores
+//!    when a compacted or formerly writable topic was last caught up (`complete_at`).
 //!
 //! Whatever cannot be copied becomes a [`Note`] in the mirror's status.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use ottla_config::mirror::TopicMirror;
+use ottla_config::{TopicConfig, mirror::TopicMirror};
 use ottla_metadata::Image;
-use ottla_mirror_core::{Action, MirrorProblem, Note, Status, acls, topics::CopiedConfigs};
+use ottla_mirror_core::{
+    Action, Note, Status, TopicStatus, compare,
+    topics::{CopiedConfigs, Replication},
+};
 use ottla_mirror_state::{MirrorChange, MirrorTopicSpec, stored::MirroredTopic};
-use ottla_types::{MirrorState, millis};
+use ottla_types::{Millis, MirrorState, Offset, millis};
 use tokio::time::sleep;
 
 use crate::{link::MirrorLink, source::SourceMetadata};
@@ -30,6 +32,26 @@ use crate::{link::MirrorLink, source::SourceMetadata};
 const MAX_CONCURRENT_CHANGES: usize = 32;
 /// Time between two checks whether this broker must take over the copying of topics.
 const STANDBY: Duration = Duration::from_secs(1);
+/// How many times per `delete.retention.ms` the metadata records when a compacted topic was last caught up.
+const STEPS_PER_RETENTION: i64 = 8;
+/// Minimum time in milliseconds between two such updates.
+const MIN_STEP_MS: i64 = 5_000;
+
+/// Returns the progress of all partitions, if the metadata has none, or if a compacted topic's is too old. A
+/// new leader needs it to tell whether the source may have removed a tombstone that was not copied.
+fn progress_to_store(
+    topic: &MirroredTopic,
+    config: &TopicConfig,
+    leaders: &TopicStatus,
+) -> Option<Vec<(Offset, i64)>> {
+    let reached = leaders.complete_at()?;
+    let step = (config.delete_retention_ms / STEPS_PER_RETENTION).max(MIN_STEP_MS);
+    let earliest = Millis(reached.iter().map(|(_, time)| *time).min()?);
+    let is_old = |stored| config.cleanup_compact && earliest.since(stored) > step;
+    let is_due =
+        (0..).zip(&reached).any(|(index, (end, _))| topic.complete_at(index, *end).is_none_or(is_old));
+    is_due.then_some(reached)
+}
 
 impl MirrorLink {
     pub(crate) async fn follow_topics(self: Arc<Self>) {
@@ -60,17 +82,13 @@ impl MirrorLink {
 
     async fn try_copy_topics(&self, report: &mut Status) -> Result<(), String> {
         let source_metadata = self.refresh().await?;
-        let names = self.select_topics(&source_metadata, report);
+        let mut names = self.select_topics(&source_metadata, report);
         if self.is_stopped() {
             return Ok(());
         }
-        // A new topic must not be readable before its ACLs are here.
-        let acl_error = Box::pin(self.copy_acls(&source_metadata)).await.err();
-        let may_create = acl_error.is_none();
-        report
-            .notes
-            .extend(acl_error.map(|text| Note::error(format!("{text}. New topics are skipped until then"))));
+        Box::pin(self.copy_access(&source_metadata, &mut names, report)).await;
         let configs = source_metadata.source.configs(&names).await?;
+        report.notes.extend(source_metadata.source.warnings());
         let logs = self.merge_other_brokers(self.partition_report(), Action::Describe).await;
         let image = self.context.image.get();
         let mut changes = Vec::new();
@@ -82,14 +100,13 @@ impl MirrorLink {
                 Err(text) => drop(report.notes.insert(Note::of_topic(name, &text))),
             }
         }
-        // Only a change that creates a topic has a replication factor.
-        changes.retain(|change| may_create || change.replicas.is_none());
         while !changes.is_empty() {
             let next = changes.split_off(changes.len().saturating_sub(MAX_CONCURRENT_CHANGES));
             report
                 .notes
                 .extend(join_all(next.into_iter().map(|it| self.copy_topic(it))).await.into_iter().flatten());
         }
+        Box::pin(self.copy_group_configs(&source_metadata.source, report)).await;
         Ok(())
     }
 
@@ -100,12 +117,11 @@ impl MirrorLink {
         for (name, source_topic) in &source_metadata.topics {
             let is_selected = source_metadata.source.settings.selects_topic(name);
             // The mirror, possibly another one, that keeps the local topic of this name read-only.
-            let owner = TopicMirror::of(image.topic_config(name)).filter(|it| it.state.is_read_only());
+            let owner = TopicMirror::of(image.topic_config(name)).filter(|it| it.state.follows_source());
             if is_selected && owner.is_none() && image.topic(name).is_some() {
                 report.writable.insert(name.clone());
             }
             match MirroredTopic::find(&image, &self.name, name) {
-                Some(mirrored) if mirrored.state == MirrorState::Starting => names.push(name.as_str()),
                 Some(mirrored)
                     if mirrored.state == MirrorState::Mirroring
                         && !mirrored.is_different_source_topic(source_topic.id) =>
@@ -127,17 +143,11 @@ impl MirrorLink {
                 _ => {}
             }
         }
-        for MirroredTopic { topic, state, .. } in self.topics() {
-            if state == MirrorState::Starting && !source_metadata.topics.contains_key(&*topic.name) {
-                let text = "the source has deleted it, or hides it. Cancel the start with --stop";
-                report.notes.insert(Note::of_topic(&topic.name, text));
-            }
-        }
         names
     }
 
-    /// Returns the change that creates or updates a mirror topic, if one is needed and safe now. `logs`
-    /// contains the reports of all local leaders.
+    /// Returns the change that creates or updates a mirror topic, if one is needed. `logs` contains the
+    /// reports of all local leaders.
     fn plan_topic(
         &self,
         image: &Image,
@@ -152,50 +162,51 @@ impl MirrorLink {
         }
         let settings = &source_metadata.source.settings;
         let source_topic = &source_metadata.topics[name];
+        let at_source = source_topic.replication(&configs);
+        let broker = self.context.replicas.config();
         let Some(mirrored) = MirroredTopic::find(image, &self.name, name) else {
-            return Some(source_topic.creation(name, settings, &configs));
+            let replicas = usize::try_from(broker.new_topics.default_replication_factor).unwrap_or(1);
+            let defaults = Replication::new(replicas, broker.topic_defaults.min_insync_replicas);
+            let creation = source_topic.creation(name, settings, &configs, defaults, image.brokers.len());
+            let replicas = creation.replicas.filter(|count| *count > 0).unwrap_or(defaults.replicas);
+            report.notes.extend(compare::weaker_replication(
+                name,
+                at_source,
+                Replication { replicas, ..at_source },
+            ));
+            return Some(creation);
         };
-        let update = source_topic.update(name, configs.changes(settings, image.topic_config(name)));
+        let local = broker.topic(image.topic_config(name));
+        let replicas = mirrored.topic.partitions.iter().map(|partition| partition.replicas.len()).min()?;
+        let here = Replication::new(replicas, local.min_insync_replicas);
+        // A failback to a smaller cluster returns to what its topic had before, so it only gets a warning.
+        let is_former = mirrored.start_epoch.is_some() && here.replicas < at_source.replicas;
+        let is_expected = is_former && replicas >= image.brokers.len();
+        let note = compare::weaker_replication(name, at_source, here);
+        report.notes.extend(note.map(|it| Note { kind: it.kind.filter(|_| !is_expected), ..it }));
         let leaders = logs.topics.get(name)?;
-        if mirrored.state == MirrorState::Starting {
-            // A formerly writable topic begins to mirror only after all leaders have committed their
-            // transaction markers.
-            let epoch = leaders.lowest(|it| it.is_sealed.then_some(it.leader_epoch))?;
-            return Some(MirrorTopicSpec { sealed_epoch: Some(epoch), ..update });
+        let mut update = source_topic.update(name, settings, Vec::new());
+        // A formerly writable topic may be unrelated to the source's, whose configs could then destroy its
+        // records. So it takes them only once the logs agree.
+        if mirrored.complete_at(0, Offset::MAX).is_none() && !leaders.all(|it| it.problem.is_none()) {
+            let unchanged = MirrorTopicSpec { partitions: 0, has_own_retention: false, ..update };
+            return mirrored.source_id.is_none().then_some(unchanged);
         }
-        let has_grown = update.partitions > mirrored.topic.partition_count();
-        let has_changed = has_grown || !update.configs.is_empty();
-        // Copy configs only while no partition has a problem, because a shorter retention could delete
-        // records that exist only in a failed partition.
-        if leaders.all(|it| it.problem.is_none()) {
-            let complete_at = leaders.complete_at();
-            return (has_changed || complete_at.is_some())
-                .then_some(MirrorTopicSpec { complete_at, ..update });
-        }
-        // New partitions are still added, without the configs, if all problems only concern records.
-        if has_grown && leaders.all(|it| it.problem.as_ref().is_none_or(MirrorProblem::concerns_records)) {
-            return Some(MirrorTopicSpec { configs: Vec::new(), ..update });
-        }
-        if has_changed {
-            let text = "its configs and partitions follow the source once all partitions are MIRRORING";
-            report.notes.insert(Note::of_topic(name, text));
-        }
-        None
+        update.configs = configs.changes(settings, image.topic_config(name));
+        update.complete_at = progress_to_store(&mirrored, &local, leaders);
+        // This cluster has learned of the change late, and may have compacted records that the source keeps.
+        update.is_in_doubt =
+            mirrored.source_id.is_some() && local.cleanup_compact && configs.is_compacted() == Some(false);
+        let is_needed = mirrored.source_id.is_none()
+            || update.partitions > mirrored.topic.partition_count()
+            || update.has_own_retention != mirrored.has_own_retention
+            || !update.configs.is_empty()
+            || update.complete_at.is_some();
+        is_needed.then_some(update)
     }
 
     async fn copy_topic(&self, change: MirrorTopicSpec) -> Option<Note> {
         let name = change.name.clone();
         self.alter(MirrorChange::CopyTopic(change)).await.err().map(|text| Note::of_topic(&name, &text))
-    }
-
-    async fn copy_acls(&self, source_metadata: &SourceMetadata) -> Result<(), String> {
-        let Some(source_acls) = source_metadata.source.acls().await? else { return Ok(()) };
-        self.context.check_authorizer(source_acls.len())?;
-        for change in
-            acls::changes(&source_acls, &self.context.image.get().security.acls, self.mirror.acl_tag)
-        {
-            self.alter(change).await.map_err(|text| format!("cannot copy the ACLs: {text}"))?;
-        }
-        Ok(())
     }
 }

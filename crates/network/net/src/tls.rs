@@ -191,6 +191,10 @@ impl Tls {
             && !current.server.as_ref().is_some_and(|newest| Arc::ptr_eq(newest, config))
     }
 
+    pub(crate) fn config(&self) -> TlsConfig {
+        self.current.load().stores.settings.config().clone()
+    }
+
     /// Returns the settings for connections to other nodes.
     pub(crate) fn client(&self) -> Arc<ClientConfig> {
         self.current.load().client.clone()

@@ -46,8 +46,9 @@ enum CachedToken {
     None,
     /// A token, and the time at which it must be refreshed.
     Token(String, Millis),
-    /// The error message, the time of the failure, and the number of consecutive failures before it.
-    Failed(String, Instant, u32),
+    /// The error message, the time of the failure, the number of consecutive failures before it, and the last
+    /// token.
+    Failed(String, Instant, u32, Option<String>),
 }
 
 impl std::fmt::Debug for CachedToken {
@@ -77,6 +78,7 @@ impl Tokens {
                 let text = String::from_utf8(file(path).await.map_err(describe_error)?);
                 return text.map(|text| text.trim().to_owned()).map_err(|e| describe_error(e.to_string()));
             }
+            TokenSource::MskIam => return Err("only tools and mirrors can authenticate with IAM".into()),
             TokenSource::Provider(provider) => provider,
         };
         let mut state = self.last.lock().await;
@@ -87,13 +89,18 @@ impl Tokens {
             *last = CachedToken::None;
         }
         let wall = clock.wall();
-        let retries = match last {
+        // As in Kafka, a failed refresh is no error as long as the last token is valid.
+        let valid = |token: &Option<String>| token.clone().filter(|it| token_expiry(it) > Some(wall));
+        let (retries, previous) = match last {
             CachedToken::Token(token, renew) if wall < *renew => return Ok(token.clone()),
-            CachedToken::Failed(why, at, retries) if at.elapsed() < provider.backoff.wait(*retries) => {
-                return Err(why.clone());
+            CachedToken::Token(token, _) => (0, Some(token.clone())),
+            CachedToken::Failed(why, at, retries, token)
+                if at.elapsed() < provider.backoff.wait(*retries) =>
+            {
+                return valid(token).ok_or_else(|| why.clone());
             }
-            CachedToken::Failed(_, _, retries) => retries.saturating_add(1),
-            _ => 0,
+            CachedToken::Failed(_, _, retries, token) => (retries.saturating_add(1), token.clone()),
+            CachedToken::None => (0, None),
         };
         match fetch(provider).await {
             Ok(token) => {
@@ -105,8 +112,8 @@ impl Tokens {
             Err(why) => {
                 let why =
                     format!("the identity provider {} has issued no token: {why}", provider.address.host);
-                *last = CachedToken::Failed(why.clone(), Instant::now(), retries);
-                Err(why)
+                *last = CachedToken::Failed(why.clone(), Instant::now(), retries, previous.clone());
+                valid(&previous).ok_or(why)
             }
         }
     }
@@ -211,6 +218,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn uses_the_last_token_when_its_refresh_fails() {
+        let clock = SystemClock::new();
+        let token = unsigned_token(&Default::default(), clock.wall(), 1000);
+        let (address, mut requests) =
+            serve(vec![ok(&format!("{{\"access_token\":\"{token}\"}}")), ok("{}")]).await;
+        let TokenSource::Provider(mut provider) = source(address) else { panic!("no provider") };
+        provider.refresh.factor = 0.0;
+        let tokens = Tokens::default();
+        let source = TokenSource::Provider(provider);
+        for _ in 0..3 {
+            assert_eq!(tokens.get(&source, &clock, 0).await.as_ref(), Ok(&token));
+        }
+        assert!(requests.try_recv().is_ok() && requests.try_recv().is_ok(), "it tried to refresh");
+    }
+
+    #[tokio::test]
     async fn remembers_a_failure_for_a_while() {
         let (address, _requests) =
             serve(vec!["HTTP/1.1 401 No\r\nContent-Length: 5\r\n\r\nwrong".into(), ok("{}")]).await;
@@ -232,7 +255,9 @@ mod tests {
         let source = TokenSource::Provider(provider);
         for expected in [2, 4, 5] {
             tokens.get(&source, &SystemClock::new(), 0).await.expect_err("no token");
-            let CachedToken::Failed(_, _, retries) = tokens.last.lock().await.1 else { panic!("no failure") };
+            let CachedToken::Failed(_, _, retries, _) = tokens.last.lock().await.1 else {
+                panic!("no failure")
+            };
             let wait = backoff.wait(retries);
             assert_eq!(wait.as_millis(), expected);
             tokio::time::sleep(wait).await;

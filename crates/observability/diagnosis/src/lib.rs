@@ -8,6 +8,7 @@ mod cluster;
 mod finding;
 mod group;
 mod motion;
+mod object_store;
 mod partitions;
 mod snapshot;
 pub mod text;
@@ -41,16 +42,18 @@ impl Diagnosis {
     pub fn of(snapshot: &ClusterSnapshot) -> Self {
         let mut cluster = Self::of_service(snapshot).cluster;
         let Self { cluster: missing_groups, groups } = Self::of_groups(snapshot);
+        cluster.extend(object_store::failure(snapshot));
         cluster.extend(partitions::racks(snapshot).into_iter().chain(missing_groups));
         cluster.shared_sort_by_key(|finding| finding.severity);
         Self { cluster, groups }
     }
 
-    /// Checks whether all nodes, disks and replicas are in service. Ignores groups and racks.
+    /// Checks whether all nodes, disks and replicas are in service. Ignores groups, racks, and an object
+    /// store for which no partition waits.
     #[must_use]
     pub fn of_service(snapshot: &ClusterSnapshot) -> Self {
         let mut cluster = cluster::findings(snapshot);
-        cluster.extend(partitions::findings(snapshot));
+        cluster.extend(object_store::pending_leaders(snapshot).chain(partitions::findings(snapshot)));
         cluster.shared_sort_by_key(|finding| finding.severity);
         Self { cluster, groups: Vec::new() }
     }

@@ -74,6 +74,13 @@ impl Exporter {
             }
             if wants(section::DISKS) {
                 report.disks = disks(&broker.replicas);
+                if let Some(tiering) = &broker.tiering {
+                    report.store_failure =
+                        tiering.owner().failure().map(|why| (tiering.bucket().to_string(), why));
+                    let blocked = tiering.blocked_leaders(MAX_LEADERLESS_REPLICAS).into_iter();
+                    report.blocked_leaders =
+                        blocked.map(|(name, why)| (name.topic.to_string(), why)).collect();
+                }
             }
             let liveness =
                 if wants(section::STATES) { Some(self.broker_liveness(broker).await) } else { None };

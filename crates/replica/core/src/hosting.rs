@@ -14,6 +14,7 @@
 
 use std::sync::Arc;
 
+use ottla_config::mirror::REPLACES;
 use ottla_metadata::{Image, Topic};
 use ottla_storage_core::EpochEnd;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, TopicPartitionId};
@@ -25,6 +26,9 @@ use crate::Partition;
 pub enum RemovalReason {
     /// Its topic was deleted.
     Deleted,
+    /// Its topic was deleted so that a mirror can copy it anew. The log may have records that the source
+    /// lacks.
+    SetAside,
     /// A later partition epoch assigns the partition to other brokers.
     Reassigned,
     /// The image lacks the replica, but shows neither a deletion nor a reassignment. This can happen if the
@@ -42,7 +46,10 @@ impl RemovalReason {
         image: &Image,
     ) -> Option<Self> {
         let Some(after) = image.topic_by_id(id.topic) else {
-            return Some(image.removed_topics.get(id.topic).map_or(Self::Absent, |_| Self::Deleted));
+            // The ids are not compared, because the topic may have been set aside twice since `before`.
+            let is_set_aside = before.is_some_and(|topic| REPLACES.is_set(image.topic_config(&topic.name)));
+            let deletion = if is_set_aside { Self::SetAside } else { Self::Deleted };
+            return Some(image.removed_topics.get(id.topic).map_or(Self::Absent, |_| deletion));
         };
         match (before.and_then(|topic| topic.partition(id.partition)), after.partition(id.partition)) {
             (_, Some(after)) if after.is_replica(node) => None,
@@ -56,13 +63,13 @@ impl RemovalReason {
     /// True if the log is deleted. Without evidence of a deletion or reassignment, it is kept as a stray
     /// directory: renamed to end in `-stray`, and left to the operator.
     pub fn deletes_log(self) -> bool {
-        self != Self::Absent
+        matches!(self, Self::Deleted | Self::Reassigned)
     }
 
     /// Returns the error for waiting acknowledgements.
     pub fn error(self) -> ErrorCode {
         match self {
-            Self::Deleted | Self::Absent => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            Self::Deleted | Self::SetAside | Self::Absent => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             Self::Reassigned => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         }
     }

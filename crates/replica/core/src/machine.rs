@@ -138,7 +138,7 @@ impl Partition {
         all_acks: bool,
     ) -> Result<Admitted, AppendRefusal> {
         let leader = self.leader().ok_or(AppendRefusal::NotLeader)?;
-        self.check_mirror_admits(batch)?;
+        self.check_mirror_admits(batch, origin)?;
         let in_sync = leader.isr.len();
         let required = self.effective_min_isr(leader);
         if all_acks && in_sync < required {
@@ -147,11 +147,7 @@ impl Partition {
         let placed = BatchInfo { base_offset: self.log_end, ..*batch };
         let decision = self.producers.get().check(&placed, origin).or_else(|refusal| {
             // The producer table keeps only the last five batches of a producer, so a refused batch may still
-            // be the retry of an older one, from an earlier leader epoch. It then counts as a duplicate,
-            // unless a truncation may have removed that batch from the log.
-            if leader.has_truncated {
-                return Err(refusal);
-            }
+            // be the retry of an older one, from an earlier leader epoch. It then counts as a duplicate.
             leader.earlier_term_batches.get().find_older_duplicate(batch, refusal).ok_or(refusal)
         });
         Ok(match decision? {
@@ -231,10 +227,12 @@ impl Partition {
             None if batch.producer_id == NO_PRODUCER_ID => {}
             None => self.producers.get_or_allocate().record(batch, wall),
         }
-        if let Origin::Marker { transaction_version, .. } = origin
-            && let Some(verifications) = self.verifications.get_mut()
-        {
-            verifications.transaction_ended(batch, transaction_version);
+        if let Origin::Marker { transaction_version, .. } = origin {
+            // The leader of a mirrored partition has not begun its epoch.
+            self.epochs.assign(self.leader_epoch(), batch.base_offset);
+            if let Some(verifications) = self.verifications.get_mut() {
+                verifications.transaction_ended(batch, transaction_version);
+            }
         }
         self.log_end = batch.last_offset + 1;
         self.advance_high_watermark(now);
@@ -264,7 +262,6 @@ impl Partition {
                 self.become_pending_leader(leader_epoch, recovering, out)
             }
             Event::BehindRemote(prefix) => self.on_behind_remote(prefix, out),
-            Event::RestoredFromBackup { log_start } => self.on_restored(log_start, out),
             Event::Lead(term) => self.become_leader(now, term, out),
             Event::Follow { leader, leader_epoch } => self.become_follower(leader, leader_epoch, out),
             Event::SettingsChanged(settings) => {
@@ -353,27 +350,22 @@ impl Partition {
                 // Keep the followers' state only if this broker led in the previous epoch. Otherwise, another
                 // broker may have led since, and followers may have truncated their logs.
                 let previous = match state {
-                    State::Leader(leader)
-                        if leader.leader_epoch + 1 == leader_epoch && !leader.has_truncated =>
-                    {
-                        Some(&*leader)
-                    }
+                    State::Leader(leader) if leader.leader_epoch + 1 == leader_epoch => Some(&*leader),
                     _ => None,
                 };
                 let leader = Leader::new(self.node, term, self.log_end, previous, now, lag);
                 self.state = State::Leader(leader);
-                self.plan_cutover_markers(recovering);
+                self.find_source_transactions();
                 self.drop_unused_epoch(out);
                 self.begin_epoch(out);
             }
         }
         match self.gap() {
-            // A mirrored partition must be a prefix of its source, from which the records after the gap are
-            // fetched again.
-            Some(gap) if self.must_be_prefix() => self.truncate_diverged(gap, out),
-            // Followers may still have the records that this log has lost. Giving all batches from the gap on
-            // this leader's epoch makes the followers notice the divergence there.
-            Some(gap) if !self.followers().is_empty() => out.rewrite_epoch_from = Some(gap),
+            // Followers, or the source of a mirror, may still have the records that this log has lost. Giving
+            // all batches from the gap on this leader's epoch makes a comparison find the divergence there.
+            Some(gap) if !self.followers().is_empty() || self.leads_mirror() => {
+                out.rewrite_epoch_from = Some(gap)
+            }
             _ => self.mark_caught_up(out),
         }
         if let State::Leader(leader) = &mut self.state {
@@ -446,11 +438,6 @@ impl Partition {
 
     /// Records that all records were removed, and that the empty log now starts at `at`.
     fn on_log_reset(&mut self, at: Offset, out: &mut Effects) {
-        // A leader that discards a salvaged log has truncated it, so its term now begins at `at`.
-        if let (Some(_), State::Leader(leader)) = (self.gap(), &mut self.state) {
-            leader.has_truncated = true;
-            leader.term_start = at;
-        }
         out.resigned |= self.leader().is_some();
         self.log_start = at;
         self.local_start = at;
@@ -466,21 +453,12 @@ impl Partition {
 
     /// Records that the log was truncated to `end`. `producers` is the producer state of the remaining log.
     fn on_truncated(&mut self, end: Offset, producers: ProducerTable, out: &mut Effects) {
-        if let State::Leader(leader) = &mut self.state {
-            leader.has_truncated |= end < self.log_end;
-            out.resigned |= end < self.log_end;
-            leader.term_start = leader.term_start.min(end);
-        }
         self.log_end = end;
         self.log_start = self.log_start.min(end);
         self.local_start = self.local_start.min(end);
         self.high_watermark = self.high_watermark.min(end);
         self.epochs.truncate_to(end);
         self.set_producers(producers);
-        // The truncation has removed everything from the gap on, so only the newest records are missing.
-        if self.gap() == Some(end) {
-            self.mark_as_prefix(out);
-        }
         out.view_changed = true;
     }
 

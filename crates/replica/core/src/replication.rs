@@ -17,7 +17,7 @@
 
 mod messages;
 
-use ottla_types::{LeaderEpoch, Millis, MirrorState, NodeId, Offset};
+use ottla_types::{LeaderEpoch, Millis, MirrorState, NodeId, Offset, ProducerId};
 
 pub use self::messages::{
     BrokerRegistration, Brokers, FollowerFetch, IsrOutcome, IsrProposal, IsrResponse, LeaderTerm,
@@ -121,19 +121,16 @@ pub(crate) struct Leader {
     pub(crate) term_start: Offset,
     /// True if all batches of this term come from another cluster, with the epochs of that cluster.
     pub(crate) is_mirror: bool,
-    /// True if the log was truncated in this term. Only the leader of a partition that is mirrored from
-    /// another cluster does that.
-    pub(crate) has_truncated: bool,
     /// For each producer that has written in this term, its last batches from earlier terms.
     ///
     /// They are kept because clients limit their in-flight requests per broker. While some requests are stuck
     /// at a paused former leader, a client can send any number of later batches to this one, and may then
     /// retry batches that are older than the last five, which must still be recognized as duplicates.
     pub(crate) earlier_term_batches: OnDemand<ProducerTable>,
-    /// After the mirroring has ended, the leader must write abort markers for the source cluster's producers
-    /// before clients may write. Until it has done so, this is the end of the mirrored batches. Otherwise it
-    /// is 0.
-    pub(crate) unmarked_end: Offset,
+    /// First offset and producer of each transaction that a mirror's source had left open at this election.
+    pub(crate) source_transactions: Box<[(Offset, ProducerId)]>,
+    /// True until those transactions are aborted.
+    pub(crate) must_abort: bool,
     /// The pending proposal. Until the controller answers, the replicas of both sets count as in sync.
     pending: Option<Box<IsrProposal>>,
     /// The offset up to which the log must be synced to disk while [`LeaderTerm::awaits_sync`] holds. Later
@@ -175,9 +172,9 @@ impl Leader {
             ineligible: term.ineligible.into(),
             term_start,
             is_mirror: term.settings.mirror.is_some_and(MirrorState::follows_source),
-            has_truncated: false,
             earlier_term_batches: OnDemand::default(),
-            unmarked_end: 0,
+            source_transactions: Box::default(),
+            must_abort: false,
             pending: None,
             awaited_sync: (term.awaits_sync && !term.awaits_scrub).then_some(term_start),
             scrub: if term.awaits_scrub { ScrubState::Awaited } else { ScrubState::NotNeeded },

@@ -373,6 +373,7 @@ impl Hosting {
         PartitionSettings {
             cutover: settings.mirror_cutover.filter(|cutover| partition < cutover.partitions),
             mirror: settings.mirror.as_ref().map(|mirror| mirror.state),
+            was_writable: settings.mirror.as_ref().is_some_and(|mirror| mirror.start_epoch.is_some()),
             min_insync_replicas: settings.min_insync_replicas,
             replica_lag_time_max_ms: self.components.registry.config().replica_lag_time_max_ms,
         }
@@ -450,9 +451,6 @@ impl Hosting {
                 replica.with(|state| state.log.as_mut().map(|log| log.update_config(config)));
                 replica
                     .on(Event::SettingsChanged(self.partition_settings(&settings, replica.name.partition)));
-                // The new settings may show a finished cutover. Write its missing markers, or schedule a
-                // retry.
-                replica.location().dir.store_retry.retry_unless(replica.restore_cutover_markers());
                 replica.drop_remote_if_switched_off(was_tiered);
             }
         }

@@ -61,7 +61,6 @@ pub use ottla_replica_core::{
     connectivity::{CONNECTIVITY_TAG, ReachabilityReport, is_only_others_unfenced},
     election::{REPORTS_TAG, encode_reports},
 };
-pub use partition::Replica;
 pub use partition::append::mirror::{LogEnd, MirrorWriteError};
 pub use partition::append::transactions::Verification;
 pub use partition::fetch_sessions::{ChangeCursor, SessionChanges};
@@ -73,6 +72,7 @@ pub use partition::remote::{
     LeaderLog, RemoteLogs, RemoteRead, RemoteRecords, SegmentUpload,
     pending_leader::{PendingLeader, placeholder_batches},
 };
+pub use partition::{Replica, TombstoneGuard};
 pub use placement::describe::{DescribedDir, DescribedLog, DirStatus};
 pub use purgatory::long_poll::LongPoll;
 pub use purgatory::pending_ack::PendingAck;

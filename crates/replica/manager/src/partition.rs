@@ -145,6 +145,11 @@ pub(crate) struct LogLocation {
     pub(crate) reader: Arc<LogReader>,
 }
 
+/// Makes the log cleaner keep a replica's tombstones until it is dropped.
+pub struct TombstoneGuard {
+    _counted: Arc<()>,
+}
+
 /// One partition on this broker.
 pub struct Replica {
     pub(crate) name: TopicPartition,
@@ -164,6 +169,10 @@ pub struct Replica {
     /// True if a corrupt batch may be a transaction marker that the producer state lacks. Reads with
     /// `read_committed` fail until it is repaired.
     pub(crate) may_lack_aborts: AtomicBool,
+    /// Each [`TombstoneGuard`] has a clone of this.
+    tombstone_guards: Arc<()>,
+    /// See [`has_led_with_loss`](Self::has_led_with_loss).
+    has_led_with_loss: AtomicBool,
     /// The log end offset after the last append with acks=0 or acks=1, whose producer did not wait for the
     /// followers.
     pub(crate) weakly_acked_end: AtomicI64,
@@ -206,6 +215,8 @@ impl Replica {
             removed: AtomicBool::new(false),
             ineligible_reasons: AtomicU8::new(0),
             may_lack_aborts,
+            tombstone_guards: Arc::default(),
+            has_led_with_loss: AtomicBool::new(false),
             weakly_acked_end: AtomicI64::new(0),
             high_watermark_changed: AtomicBool::new(false),
             sync_planned: AtomicBool::new(false),
@@ -230,6 +241,18 @@ impl Replica {
             }),
             view: Mutex::new(view),
         })
+    }
+
+    /// Keeps the tombstones of a compacted log for a reader that may be slower than `delete.retention.ms`. A
+    /// cleaning that has already begun can still remove tombstones, but only those whose older values are
+    /// gone.
+    #[must_use]
+    pub fn keep_tombstones(&self) -> TombstoneGuard {
+        TombstoneGuard { _counted: Arc::clone(&self.tombstone_guards) }
+    }
+
+    pub(crate) fn has_tombstone_guard(&self) -> bool {
+        Arc::strong_count(&self.tombstone_guards) > 1
     }
 
     /// Returns the state of the log's disk.

@@ -39,7 +39,7 @@ use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::modern::{LARGE_GROUP_RESPONSES, ModernGroups},
     text::{explanation, shared, wire},
-    topics::log_ends::{LogBound, OffsetLookup, PartitionOffsets},
+    topics::log_ends::{OffsetLookup, PartitionOffsets},
 };
 
 /// Maximum number of state summaries that one request reads concurrently.
@@ -109,7 +109,7 @@ impl Handler for DescribeShareGroupOffsets {
                 .filter(|(_, summary)| shows_lag(ctx.api_version) && has_lag(summary))
                 .map(|(key, _)| key.partition)
                 .collect();
-            let high_watermarks = log_ends.lookup(&image, with_lag, LogBound::HighWatermark).await;
+            let high_watermarks = log_ends.high_watermarks(&image, with_lag).await;
             LARGE_GROUP_RESPONSES
                 .run(|| groups.iter_mut().for_each(|group| fill(group, &summaries, &high_watermarks)));
             Response::default().with_groups(groups)

@@ -65,6 +65,7 @@ impl Handler for InitProducerId {
             (-1, _) | (_, -1) => return Reply::Now(error_response(ErrorCode::INVALID_REQUEST)),
             expected => Some(expected),
         };
+        self.blocks.drop_old_block();
         let blocks = self.blocks.clone();
         let Some(id) = request.transactional_id else {
             // An idempotent producer needs no coordinator: it gets the next id, with epoch 0.

@@ -31,13 +31,12 @@ use ottla_net::WorkClass;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{Clock, ErrorCode, TopicId};
 
-use self::restored::RestoredOffsets;
 use crate::{
     Authorization, Handler, RawRequest, Reply, RequestContext,
     coordinators::groups::ask_all,
     repeats::{distinct, merge_repeats},
     text::{shared, wire},
-    topics::{log_ends::OffsetLookup, topic_ref::TopicRef},
+    topics::topic_ref::TopicRef,
 };
 
 /// librdkafka's special offset that means "fetch the committed offset from the coordinator". If the
@@ -48,7 +47,6 @@ const STORED_OFFSET: i64 = -1000;
 pub(crate) struct OffsetFetch {
     pub(crate) image: Arc<ImageCell>,
     pub(crate) coordinators: Arc<Coordinators>,
-    pub(crate) offset_lookup: Arc<OffsetLookup>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
@@ -161,15 +159,11 @@ impl Handler for OffsetFetch {
             vec![GroupOffsetsQuery::single(&request)]
         };
         let requests = query.iter().map(|query| query.request(stable)).map(|it| (it.group_id.clone(), it));
-        let mut reply = ask_all(&self.coordinators, requests);
-        // Adjust restored offsets only for consumers, which name their partitions. Tools that list all
-        // offsets must keep working when partition leaders are unavailable.
-        if let Some(restored) = RestoredOffsets::of(&image, self.clock.earliest())
-            && query.iter().any(|group| group.topics.is_some())
-        {
-            reply = restored.raise(reply, self.offset_lookup.clone());
-        }
-        reply.map(move |outcomes| {
+        let now = self.clock.earliest();
+        ask_all(&self.coordinators, requests).map(move |mut outcomes| {
+            for result in outcomes.iter_mut().flatten() {
+                restored::fill_missing_offsets(&image, now, result);
+            }
             let mut all_results =
                 query.iter().zip(outcomes).map(|(query, outcome)| query.to_result(&image, version, outcome));
             if has_several_groups(version) {
@@ -435,7 +429,7 @@ mod tests {
                 offset: 3,
                 leader_epoch,
                 metadata,
-                committed_ms: None,
+                client_commit_ms: None,
                 error,
             }];
             let topics = vec![FetchedTopic { name: "t".into(), topic_id, partitions }];

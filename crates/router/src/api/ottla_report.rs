@@ -196,6 +196,7 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     hide_states(ctx, report);
     report.topics.retain(|topic| sees_topic(&topic.name));
     report.leaderless.retain(|wait| sees_topic(&wait.topic));
+    report.blocked_leaders.retain(|(topic, _)| sees_topic(topic));
     report.other_dead_letter_topics.retain(|topic| sees_topic(topic));
     report.open_transactions.retain(|(topic, _)| sees_topic(topic));
     // `grows` says that a group's lag keeps growing. It is computed over all topics of the group, so clear it

@@ -1,6 +1,9 @@
 //! Gets producer ids for this broker from the controller, in blocks.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicI32, Ordering},
+};
 
 use ottla_codec::messages::{AllocateProducerIdsRequest, BrokerId};
 use ottla_coordinator_manager::transactions::ProducerIds;
@@ -17,6 +20,8 @@ pub(crate) struct ProducerIdBlocks {
     controller: ActiveController,
     image: Arc<ImageCell>,
     node_id: NodeId,
+    /// Epoch of the metadata log when the last block was requested.
+    block_epoch: AtomicI32,
     /// Held while a block is requested, so that several clients cause only one request.
     allocation: tokio::sync::Mutex<()>,
 }
@@ -28,6 +33,7 @@ impl ProducerIdBlocks {
             controller: services.controllers.active.clone(),
             image: services.image.clone(),
             node_id: services.node_id,
+            block_epoch: AtomicI32::default(),
             allocation: tokio::sync::Mutex::default(),
         });
         let runtime = tokio::runtime::Handle::current();
@@ -42,6 +48,14 @@ impl ProducerIdBlocks {
         blocks
     }
 
+    /// Drops a block of old ids once another controller is active, because Ottla may have replaced Kafka
+    /// there while this broker kept running.
+    pub(crate) fn drop_old_block(&self) {
+        if self.ids.is_old() && self.block_epoch.load(Ordering::Relaxed) != self.image.load().position.epoch {
+            self.ids.refill(0..0);
+        }
+    }
+
     /// Returns the next id. Waits for a new block if the last one is used up.
     pub(crate) async fn next(&self) -> Result<ProducerId, ErrorCode> {
         self.refill().await?;
@@ -54,6 +68,7 @@ impl ProducerIdBlocks {
         if !self.ids.is_empty() {
             return Ok(());
         }
+        self.block_epoch.store(self.image.load().position.epoch, Ordering::Relaxed);
         let epoch = self.image.load().broker(self.node_id).map(|broker| broker.epoch);
         // This broker is not registered yet. The client retries after this error.
         let epoch = epoch.ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?;

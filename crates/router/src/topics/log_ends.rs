@@ -1,5 +1,4 @@
-//! Looks up the start offset or high watermark of partitions at their leaders. This is needed for the lag of
-//! share groups (KIP-1226) and for restored consumer offsets.
+//! Looks up the high watermarks of partitions at their leaders, for the lag of share groups (KIP-1226).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,13 +12,6 @@ use ottla_replica_manager::{Isolation, OffsetQuery, ReplicaManager};
 use ottla_types::{ErrorCode, NO_LEADER, Offset, TopicPartition, TopicPartitionId};
 
 use crate::Services;
-
-/// One of the two ends of a log.
-#[derive(Clone, Copy)]
-pub(crate) enum LogBound {
-    Start,
-    HighWatermark,
-}
 
 /// The offset of each partition, or the reason why it is unknown.
 pub(crate) type PartitionOffsets = BTreeMap<TopicPartitionId, Result<Offset, ErrorCode>>;
@@ -39,29 +31,24 @@ impl OffsetLookup {
     }
 
     /// Returns an entry for each partition. Each remote leader gets one request, which is not retried.
-    pub(crate) async fn lookup(
+    pub(crate) async fn high_watermarks(
         &self,
         image: &Image,
         partitions: BTreeSet<TopicPartitionId>,
-        bound: LogBound,
     ) -> PartitionOffsets {
-        let (query, spec) = match bound {
-            LogBound::Start => (OffsetQuery::Earliest, OffsetSpec::EARLIEST),
-            LogBound::HighWatermark => (OffsetQuery::Latest, OffsetSpec::LATEST),
-        };
         let mut offsets = PartitionOffsets::new();
         let mut elsewhere = Vec::new();
         for id in partitions {
             let leader = image.partition_by_id(id.topic, id.partition).map_or(NO_LEADER, |it| it.leader);
             if leader == self.replicas.node() {
-                offsets.insert(id, self.local_offset(id, query));
+                offsets.insert(id, self.local_offset(id));
             } else if let Some(topic) = image.topic_by_id(id.topic) {
                 elsewhere.push((TopicPartition::new(topic.name.clone(), id.partition), leader));
             } else {
                 offsets.insert(id, Err(ErrorCode::LEADER_NOT_AVAILABLE));
             }
         }
-        for (at, offset) in self.client.offsets_at(elsewhere, spec).await {
+        for (at, offset) in self.client.offsets_at(elsewhere, OffsetSpec::LATEST).await {
             let Some(topic) = image.topic(&at.topic) else { continue };
             offsets.insert(TopicPartitionId { topic: topic.id, partition: at.partition }, offset);
         }
@@ -69,8 +56,8 @@ impl OffsetLookup {
     }
 
     /// Reads an offset from this broker's replica, without checking the leader epoch (-1).
-    fn local_offset(&self, id: TopicPartitionId, query: OffsetQuery) -> Result<Offset, ErrorCode> {
+    fn local_offset(&self, id: TopicPartitionId) -> Result<Offset, ErrorCode> {
         let replica = self.replicas.by_id(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        Ok(replica.list_offset(query, Isolation::Uncommitted, -1)?.offset)
+        Ok(replica.list_offset(OffsetQuery::Latest, Isolation::Uncommitted, -1)?.offset)
     }
 }

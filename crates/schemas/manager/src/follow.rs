@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use ottla_codec::messages::{OttlaSchemasRequest, SchemasAction};
-use ottla_config::schema_ids;
+use ottla_config::{mirror::is_mirror_topic, schema_ids};
 use ottla_membership::internal_topic::{ReadPosition, Subscriber, VerifiedBatches};
 use ottla_records::batches;
 use ottla_schemas_core::{Registry, State};
@@ -44,7 +44,9 @@ impl Subscriber for Service {
 
     fn assign(&self, topic: TopicId, leaders: &[NodeId]) -> Vec<TopicLeader> {
         if self.loaded().is_some_and(|copy| copy.topic != topic) {
-            error!("{TOPIC} was deleted, so its schemas are lost. {LOSS_REMEDY}");
+            if !self.is_mirrored() {
+                error!("{TOPIC} was deleted, so its schemas are lost. {LOSS_REMEDY}");
+            }
             self.copy.send_replace(None);
         }
         let topic_leader = TopicLeader { topic, leader: leaders.first().copied().unwrap_or(NO_LEADER) };
@@ -63,6 +65,11 @@ impl Subscriber for Service {
 impl Service {
     pub(crate) fn loaded(&self) -> Option<LoadedCopy> {
         self.copy.borrow().clone()
+    }
+
+    /// True if a mirror copies the topic, and so brings back the schemas after it was replaced.
+    fn is_mirrored(&self) -> bool {
+        is_mirror_topic(self.dependencies.image.get().topic_config(TOPIC))
     }
 
     /// Reads the whole topic into a new copy. After a failure, the load starts from the beginning, because in
@@ -86,7 +93,7 @@ impl Service {
             end = response.end;
             ottla_service::yield_now().await;
         }
-        if end < reached {
+        if end < reached && !self.is_mirrored() {
             warn!("{TOPIC} has lost schemas: it ends at offset {end}, not {reached}. {LOSS_REMEDY}");
         }
         state.advance_to(position.next);

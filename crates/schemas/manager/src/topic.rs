@@ -45,7 +45,7 @@ fn creation(config: &BrokerConfig, brokers: usize) -> CreatableTopic {
 pub(crate) fn unsafe_config_message(image: &Image, config: &BrokerConfig) -> Option<String> {
     let topic = image.topic(TOPIC)?;
     let settings = config.topic(image.configs.topic(TOPIC));
-    if let Some(mirror) = settings.mirror.as_ref().filter(|mirror| mirror.state.is_read_only()) {
+    if let Some(mirror) = settings.mirror.as_ref().filter(|mirror| mirror.state.follows_source()) {
         return Some(format!("The registry cannot write to {TOPIC}. {}", mirror.refusal()));
     }
     let problem = if topic.partitions.len() != 1 {

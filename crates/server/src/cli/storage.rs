@@ -99,11 +99,15 @@ pub struct RestoreArgs {
     /// Restores even if this node's settings protect the data less than those of the lost cluster
     #[arg(long)]
     pub accept_settings: bool,
+    /// Confirms that you have reviewed the security settings that the restore cannot check, which a dry run
+    /// lists. Required if the lost cluster had authentication or an authorizer
+    #[arg(long)]
+    pub security_reviewed: bool,
     /// Confirms that no Kafka broker still uses the bucket. This cannot be detected, because Kafka writes no
     /// heartbeats to it
     #[arg(long)]
     pub kafka_is_stopped: bool,
-    /// Lets a restore test read deleted topics and records that are still in the bucket
+    /// Lets a restore test read deleted topics, and deleted or lost records, that are still in the bucket
     #[arg(long, requires = "test")]
     pub with_deleted: bool,
 }

@@ -131,15 +131,6 @@ fn format(
     if metas.iter().all(Option::is_some) {
         outcome.say("All of the log directories are already formatted.");
     }
-    // A new node that joins a cluster restored from a backup must not have weaker security settings, because
-    // it would expose the restored data. If they pass or are waived, a marker file records that below.
-    let mut is_accepted = args.accept_settings;
-    if formatted.is_none() && !args.standalone && !args.accept_settings {
-        match super::join_check::check(config, &args.cluster_id) {
-            Ok(is_compared) => is_accepted = is_compared,
-            Err(message) => return fail(outcome, message),
-        }
-    }
     let dynamic = matches!(args.quorum(), InitialQuorum::Standalone | InitialQuorum::InitialControllers(_));
     for (dir, _) in dirs.iter().zip(&metas).filter(|(_, meta)| meta.is_none()) {
         let is_metadata = *dir == config.dirs.metadata_log_dir;
@@ -160,7 +151,9 @@ fn format(
             return fail(outcome, message);
         }
     }
-    if is_accepted && let Err(message) = super::join_check::accept(&config.dirs.metadata_log_dir) {
+    if args.accept_settings
+        && let Err(message) = super::join_check::accept(&config.dirs.metadata_log_dir)
+    {
         return fail(outcome, message);
     }
     outcome

@@ -45,8 +45,7 @@ pub struct NodeIdentity {
 /// - a directory is not formatted, belongs to another cluster or node, is listed twice, or has a format that
 ///   this version cannot read;
 /// - the metadata directory cannot be read;
-/// - a restore is unfinished, or the cluster id is unknown;
-/// - a new node's settings protect the data less than those of the restored cluster that it joins.
+/// - a restore is unfinished, or the cluster id is unknown.
 pub fn ensure_formatted(
     config: &BrokerConfig,
     format_all: bool,
@@ -55,9 +54,6 @@ pub fn ensure_formatted(
 ) -> Result<NodeIdentity, String> {
     let ExaminedDirs { dirs, mut metas, cluster_id } = examine(config, format_all, cluster_id)?;
     let cluster_id = cluster_id.unwrap_or_else(|| show_id(random_id(rng)));
-    // A new node that joins a cluster restored from a backup must not have weaker security settings. If they
-    // could be compared now, that is recorded below, so that the check is not repeated.
-    let is_compared = metas[0].is_none() && super::join_check::check(config, &cluster_id)?;
     add_missing_ids(&dirs, &mut metas, rng)?;
     let mut formatted = Vec::new();
     for (at, dir) in dirs.iter().enumerate() {
@@ -74,9 +70,6 @@ pub fn ensure_formatted(
             Err(problem) if at == 0 => return Err(problem),
             Err(_) => {}
         }
-    }
-    if is_compared {
-        super::join_check::accept(&dirs[0])?;
     }
     let id = |dir: &String| {
         let at = dirs.iter().position(|known| known == dir)?;

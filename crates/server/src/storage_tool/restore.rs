@@ -11,7 +11,7 @@
 //! 4. Write the logs and the bootstrap metadata into a staging subdirectory of each log directory, and then
 //!    move them into place, so that an interrupted restore does not look complete (`dirs`).
 //!
-//! With `--dry-run`, the command only reads the plan and prints its summary. With `--test`, it creates a
+//! With `--dry-run`, the command only prints the plan's summary, on any node. With `--test`, it creates a
 //! *restore test*: a temporary cluster with its own cluster id that only reads the bucket, so it skips the
 //! takeover and step 3, and the old cluster may keep running.
 
@@ -63,7 +63,9 @@ fn restore(
     clock: &Arc<dyn Clock>,
     rng: &mut dyn RngCore,
 ) -> Result<String, String> {
-    let (metadata_directory_id, quorum) = quorum(config, rng)?;
+    // A dry run creates no node, so it needs no quorum.
+    let quorum = (!args.dry_run).then(|| quorum(config, rng)).transpose()?;
+    let metadata_directory_id = quorum.as_ref().map(|(id, _)| *id);
     if !args.brokers.is_empty() && !args.brokers.contains(&config.node_id) {
         return Err(format!("--brokers does not name this node. Add {}", config.node_id));
     }
@@ -87,7 +89,7 @@ fn restore(
     }
 
     let others = std::iter::repeat_with(|| random_id(rng));
-    let ids: Vec<Uuid> = std::iter::once(metadata_directory_id).chain(others).take(paths.len()).collect();
+    let ids: Vec<Uuid> = metadata_directory_id.into_iter().chain(others).take(paths.len()).collect();
     let log_dirs = paths.iter().zip(&ids).filter(|(path, _)| config.dirs.log_dirs.contains(path));
     let target = Target {
         node: config.node_id,
@@ -101,9 +103,9 @@ fn restore(
         now: clock.wall(),
     };
     let summary = plan.summary(&target);
-    if args.dry_run {
+    let Some((_, quorum)) = quorum else {
         return Ok(format!("{summary}This was a dry run: nothing was written.\n"));
-    }
+    };
     if !args.test {
         // Positions are where consumers resume, such as committed offsets.
         runtime.block_on(plan.store_positions(&bucket, &target))?;
@@ -135,19 +137,21 @@ fn quorum(config: &BrokerConfig, rng: &mut dyn RngCore) -> Result<(Uuid, Members
     }
 }
 
-/// Opens the bucket. It is read-only for a dry run or a restore test.
+/// Opens the bucket. It is read-only for a dry run or a restore test. Requests are retried for minutes,
+/// because one failure would end the restore.
 fn open_bucket(args: &RestoreArgs, config: &BrokerConfig) -> Result<(Runtime, Bucket), String> {
     let store = config.remote.store.as_ref();
     let store =
         store.ok_or("no bucket is configured. Set ottla.remote.storage.url as in the lost cluster")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-    let bucket = Bucket::open(store).map_err(|error| error.to_string())?;
+    let warn = |warning: &str| _ = print("", &format!("warning: {warning}\n"), 0);
+    let bucket = Bucket::open_with(store, Some(warn))?;
     Ok((runtime, if args.dry_run || args.test { bucket.read_only() } else { bucket }))
 }
 
-/// Reads the restore plan from the bucket. Fails on corruption or weaker settings, unless the operator has
-/// accepted them.
+/// Reads the restore plan from the bucket. Fails on corruption, and on weaker or unchecked security settings,
+/// unless the operator has accepted them.
 fn read_plan(
     runtime: &Runtime,
     bucket: &Bucket,
@@ -173,6 +177,15 @@ fn read_plan(
             "this node would protect the data less than the lost cluster, so nothing was restored:\n  {}\n\
              Change the configuration. If this is intended, add --accept-settings",
             risks.join("\n  ")
+        ));
+    }
+    let unchecked = plan.unchecked_security();
+    if !(unchecked.is_empty() || args.security_reviewed || args.dry_run) {
+        return Err(format!(
+            "the lost cluster restricted access, and the restore cannot check the following, so nothing was \
+             restored:\n  {}\nCompare them with your own records, and add --security-reviewed. Repeat any \
+             missing revocation before you let clients in",
+            unchecked.join("\n  ")
         ));
     }
     if plan.corruption().is_empty() || args.accept_corruption {

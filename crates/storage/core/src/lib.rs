@@ -18,7 +18,6 @@ pub use epochs::{EpochEnd, LeaderEpochs};
 pub use producers::{
     AbortedBatches, AbortedTransaction, AppendDecision, BatchInfo, Origin, PRODUCER_BYTES, ProducerRefusal,
     ProducerState, ProducerTable, SnapshotError, TransactionEnd, TransactionOutcome, marker, next_sequence,
-    reset_limit, reset_marker_producer,
 };
 pub use repair::RepairResult;
 pub use tiers::{Lineage, RemotePrefix, SegmentEndState};

@@ -13,7 +13,6 @@ mod map;
 mod memory;
 mod packed;
 mod refusal;
-mod reset;
 mod snapshot;
 mod transactions;
 
@@ -29,7 +28,6 @@ use map::ProducerMap;
 pub use memory::PRODUCER_BYTES;
 use memory::is_idle;
 pub use refusal::ProducerRefusal;
-pub use reset::{reset_limit, reset_marker_producer};
 pub use snapshot::SnapshotError;
 use transactions::Transactions;
 pub use transactions::{AbortedTransaction, TransactionEnd, TransactionOutcome};
@@ -269,13 +267,6 @@ impl ProducerTable {
         end: TransactionEnd,
         appended: Millis,
     ) -> Option<AbortedTransaction> {
-        if let Some(limit) = reset_limit(batch.producer_id, batch.epoch) {
-            // This is a producer reset marker, which makes the partition forget all producers below `limit`.
-            // Its own reserved producer id is still added below, so that the table is not empty. An empty
-            // snapshot is taken to mean that no producer has ever written, and stays valid after a
-            // truncation, so it would keep the reset in effect even if the marker were removed.
-            self.reset_below(limit);
-        }
         let mut state = self.get(batch.producer_id).unwrap_or_else(|| ProducerState::new(batch.epoch));
         let first_offset = state.end_transaction(batch.epoch, end.coordinator_epoch, appended);
         self.producers.insert(batch.producer_id, &state);

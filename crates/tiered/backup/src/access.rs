@@ -29,7 +29,7 @@ use ottla_membership::controller::ActiveController;
 use ottla_metadata::{Image, ImageCell, Security};
 use ottla_net::blocking::block_in_place;
 use ottla_tiered_core::{
-    backup::object::{BackupObjectName, BackupSection, MAX_OBJECT_BYTES, one_backup},
+    backup::object::{BackupObjectName, BackupSection},
     owner::is_restore_test,
 };
 use ottla_types::{Offset, REMOTE_METADATA_TOPIC, TopicId};
@@ -38,7 +38,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::contents;
+use crate::{
+    contents,
+    objects::{self, BackupObjects},
+};
 
 /// Timeout for the backup, chosen so that the client gets an error before its usual request timeout of 30 s.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -139,7 +142,10 @@ impl AccessBackup {
             stored.includes(&committed, changed_after, self.image.get().position.offset)
         };
         let mut reader = self.reader.lock().await;
-        let reader = Reader::get_or_open(&mut reader, &self.config)?;
+        let reader = match &mut *reader {
+            Some(reader) => reader,
+            empty => empty.insert(Reader::open(&self.config)?),
+        };
         // The last download may already be recent enough, in which case the bucket is not read.
         if reader
             .last
@@ -161,25 +167,17 @@ fn active_backup_id(image: &Image) -> Option<TopicId> {
     writer.is_none_or(|broker| broker.runs_ottla()).then_some(catalog.id)
 }
 
-/// The bucket, with the path and the contents of the last download.
+/// The bucket, with the backup's id, the name and the contents of the last download.
 struct Reader {
     bucket: Bucket,
-    last: Option<(String, AccessSnapshot)>,
+    last: Option<((TopicId, BackupObjectName), AccessSnapshot)>,
 }
 
 impl Reader {
-    /// Returns the reader in `slot`, which is opened at its first use.
-    fn get_or_open<'a>(slot: &'a mut Option<Self>, config: &BrokerConfig) -> Result<&'a mut Self, String> {
-        match slot {
-            Some(reader) => Ok(reader),
-            empty => Ok(empty.insert(Self::open(config)?)),
-        }
-    }
-
     fn open(config: &BrokerConfig) -> Result<Self, String> {
         let store = config.remote.store.as_ref();
         let store = store.ok_or("this controller has no ottla.remote.storage.url. Use a broker instead")?;
-        let bucket = block_in_place(|| Bucket::open(store)).map_err(|error| error.to_string())?;
+        let bucket = block_in_place(|| Bucket::open(store))?;
         Ok(Self { bucket: bucket.read_only(), last: None })
     }
 
@@ -206,20 +204,15 @@ impl Reader {
     /// Returns the newest backed-up state. The metadata is stored twice, but `BackupSection::MetadataCopy`
     /// need not be checked, because it is written before the object that is read here.
     async fn newest(&mut self, incarnation: TopicId) -> Result<Option<&AccessSnapshot>, String> {
-        let dir = one_backup(self.bucket.prefix(), incarnation);
-        let objects = self.bucket.list(&dir).await.map_err(|error| error.to_string())?;
-        let names =
-            objects.iter().filter_map(|it| BackupObjectName::parse(it.name.strip_prefix(dir.as_str())?));
-        let Some(name) = names.filter(|name| name.section == BackupSection::Metadata).max() else {
+        let names = objects::list(&self.bucket, incarnation).await?;
+        let Some(&name) = names.iter().rfind(|it| it.section == BackupSection::Metadata) else {
             return Ok(None);
         };
-        let path = format!("{dir}{name}");
-        if self.last.as_ref().is_none_or(|(known, _)| *known != path) {
-            let object = self.bucket.get(&path, MAX_OBJECT_BYTES).await.map_err(|error| error.to_string())?;
-            name.check_format(&path, &object)?;
-            let decoded = block_in_place(|| contents::decode_metadata(&name.decode(object)?));
-            let (_, image, _) = decoded.map_err(|why| format!("{path} is corrupt: {why}"))?;
-            self.last = Some((path, AccessSnapshot::from_image(&image)));
+        if self.last.as_ref().is_none_or(|(known, _)| *known != (incarnation, name)) {
+            let objects = BackupObjects { bucket: &self.bucket, incarnation, names: &names };
+            let stored = objects.get(name, |entries| contents::decode_metadata(entries).ok()).await?;
+            let Some((_, image, _)) = stored.transpose()? else { return Ok(None) };
+            self.last = Some(((incarnation, name), AccessSnapshot::from_image(&image)));
         }
         Ok(self.last.as_ref().map(|(_, stored)| stored))
     }

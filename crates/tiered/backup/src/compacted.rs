@@ -8,9 +8,8 @@
 //! |---|---|
 //! | `task`, `leader`, `source` | run the rounds, back up one partition, and read its log |
 //! | `unused` | deletes the backups of topics that are no longer compacted |
-//! | `restore` | selects intact chunks, and writes them to a new log or to a pending leader |
+//! | `restore` | selects intact chunks, and writes them to a new log |
 
-mod counts;
 mod leader;
 mod restore;
 mod source;
@@ -22,12 +21,7 @@ use ottla_config::TopicConfig;
 use ottla_tiered_core::backup::series::Series;
 use ottla_types::is_protected_topic;
 
-pub(crate) use self::restore::CompactedLogs;
-pub use self::{
-    counts::CompactedCounts,
-    restore::LeaderRestorer,
-    task::{CompactedDependencies, start_compacted},
-};
+pub(crate) use self::{restore::CompactedLogs, task::run};
 
 /// Returns the series in the listing of a partition's `directory`, the oldest first.
 fn find_series(directory: &str, listed: &[ObjectInfo]) -> Vec<Series> {

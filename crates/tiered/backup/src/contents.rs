@@ -143,8 +143,8 @@ pub(crate) fn encode_starts(starts: &LogStarts) -> Vec<Bytes> {
     starts.iter().map(encode).collect()
 }
 
-/// Returns log starts and local starts.
-pub(crate) fn decode_starts(entries: &[Bytes]) -> Result<LogStarts, String> {
+/// Returns log starts and local starts, or `None` if an entry is malformed.
+pub(crate) fn decode_starts(entries: &[Bytes]) -> Option<LogStarts> {
     let decode = |mut entry: &[u8]| {
         let topic = TopicId(Uuid::from_u128(entry.try_get_u128().ok()?));
         let partition = entry.try_get_i32().ok()?;
@@ -152,8 +152,7 @@ pub(crate) fn decode_starts(entries: &[Bytes]) -> Result<LogStarts, String> {
         let remote = start..entry.try_get_i64().ok()?;
         (entry.is_empty() && start >= 0).then_some((TopicPartitionId { topic, partition }, remote))
     };
-    let starts: Option<LogStarts> = entries.iter().map(|entry| decode(&entry[..])).collect();
-    starts.ok_or_else(|| "a log start is malformed".into())
+    entries.iter().map(|entry| decode(&entry[..])).collect()
 }
 
 /// Raises the log start offset and the local log start offset of a partition. Neither ever decreases.
@@ -246,7 +245,7 @@ pub(crate) mod tests {
         let mut starts = LogStarts::new();
         [7..8, 3..9].into_iter().for_each(|remote| raise_log_starts(&mut starts, id, remote));
         let entries = encode_starts(&starts);
-        assert_eq!(decode_starts(&entries), Ok(LogStarts::from([(id, 7..9)])));
-        assert!(decode_starts(&[entries[0].slice(1..)]).is_err());
+        assert_eq!(decode_starts(&entries), Some(LogStarts::from([(id, 7..9)])));
+        assert!(decode_starts(&[entries[0].slice(1..)]).is_none());
     }
 }

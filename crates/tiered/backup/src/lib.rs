@@ -13,11 +13,11 @@ mod compacted;
 mod contents;
 mod counts;
 mod health;
+mod objects;
 mod positions;
 pub mod restore;
 mod writer;
 
 pub use access::AccessBackup;
-pub use compacted::{CompactedCounts, CompactedDependencies, LeaderRestorer, start_compacted};
 pub use counts::BackupCounts;
 pub use writer::{BackupDependencies, start};

@@ -28,11 +28,8 @@ use std::{
 
 use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 
+pub(crate) use self::collect::{collect_ends, collect_groups, collect_sources, has_current_metadata};
 use self::snapshot::Snapshot;
-pub(crate) use self::{
-    collect::{collect_ends, collect_groups, collect_sources},
-    read::BackupObjects,
-};
 
 /// The positions that a restore gives to consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,7 +6,6 @@
 
 mod backup;
 mod compacted;
-mod joining;
 mod node;
 mod positions;
 mod segments;
@@ -30,8 +29,8 @@ use ottla_types::{LeaderEpoch, Millis, TRANSACTIONS_TOPIC, TopicId, TopicPartiti
 
 use self::{backup::Backup, topics::TopicDescriptions};
 pub use self::{
-    joining::{risks_of_joining, risks_of_starting},
     node::{BROKER_EPOCH, Target},
+    settings::risks_of_starting,
 };
 pub use crate::positions::{OffsetChoice, UnknownGroups};
 use crate::{compacted::CompactedLogs, positions::Positions};
@@ -62,7 +61,7 @@ pub struct Options {
 }
 
 /// Everything that a restore takes from the bucket.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Plan {
     backup: Backup,
     /// The configuration of this node, with the restored dynamic defaults.
@@ -110,11 +109,11 @@ impl Plan {
                     .await?;
             let mut plan = Self::new(backup, config);
             plan.merge_topics(&descriptions, options.with_deleted);
-            let read = plan.read_segments(bucket, &descriptions, options.with_deleted, progress).await;
-            read.map_err(|error| error.to_string())?;
+            plan.read_segments(bucket, &descriptions, options.with_deleted, progress).await?;
             plan.report_absent();
-            plan.read_compacted(bucket).await?;
+            plan.read_compacted(bucket, options.with_deleted).await?;
             plan.choose_positions(bucket, options).await?;
+            plan.pause_mirrors();
             plan.skip_schema_ids(options.skipped_schema_ids);
             Ok(plan)
         })
@@ -125,17 +124,7 @@ impl Plan {
             config: config.with_dynamic_configs(backup.image.configs.broker_default(), &Overrides::new()),
             corruption: std::mem::take(&mut backup.corruption),
             backup,
-            tiered_logs: BTreeMap::new(),
-            deleted: BTreeMap::new(),
-            compacted_logs: CompactedLogs::default(),
-            positions: Positions::default(),
-            unknown_groups: UnknownGroups::default(),
-            skipped_schema_ids: None,
-            discarded: Vec::new(),
-            last_unowned_copy: None,
-            added_topics: Vec::new(),
-            kept_defaults: BTreeSet::new(),
-            left_out: Vec::new(),
+            ..Self::default()
         }
     }
 

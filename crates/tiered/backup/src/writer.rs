@@ -26,7 +26,6 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use ottla_bucket::Bucket;
 use ottla_coordinator_manager::{Coordinators, ShareStateClient};
 use ottla_membership::controller::ActiveController;
 use ottla_metadata::{Image, ImageCell, Security};
@@ -35,32 +34,29 @@ use ottla_replica_manager::ReplicaManager;
 use ottla_service::{Task, run_while};
 use ottla_tiered_core::backup::{
     generations::Generations,
-    object::{BackupObjectName, BackupSection, one_backup},
+    object::{BackupObjectName, BackupSection},
 };
-use ottla_tiered_manager::owner::Owner;
-use ottla_types::{Clock, LeaderEpoch, Millis, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId};
+use ottla_tiered_manager::Tiering;
+use ottla_types::{Clock, LeaderEpoch, Millis, NodeId, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId};
 
 use crate::{
-    BackupCounts,
+    BackupCounts, compacted,
     contents::{self, LogStarts},
     health::{Health, Outcome},
+    objects::{self, BackupObjects},
     positions,
 };
 
 /// Number of partitions of `__consumer_offsets` that are collected and written at a time. Others wait.
 const PARALLEL_SHARDS: usize = 8;
-/// Maximum number of entries that are encoded without `block_in_place`.
-const MANY_ENTRIES: usize = 500;
 /// Maximum delay before the next round if the last one failed or was incomplete, or if the backup has no
 /// metadata yet.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// The broker components that backups depend on.
 pub struct BackupDependencies {
-    /// The bucket of tiered storage.
-    pub bucket: Arc<Bucket>,
-    /// Confirms that this cluster may write to the bucket.
-    pub owner: Arc<Owner>,
+    /// Tiered storage, which has the bucket and knows its owner.
+    pub tiering: Arc<Tiering>,
     /// The cluster's id.
     pub cluster_id: Arc<str>,
     /// This broker's replica manager, which also has the metadata and the configuration.
@@ -79,13 +75,14 @@ pub struct BackupDependencies {
     pub clock: Arc<dyn Clock>,
 }
 
-/// Starts the task that runs a round every `ottla.remote.backup.interval.ms`. Shutdown does not wait for the
-/// bucket.
-pub fn start(deps: BackupDependencies) -> Task {
-    Task::start("backups", run(deps))
+/// Starts the tasks that back up the cluster's state and the compacted topics, each in a round every
+/// `ottla.remote.backup.interval.ms`. Shutdown does not wait for the bucket.
+pub fn start(deps: BackupDependencies) -> [Task; 2] {
+    let deps = Arc::new(deps);
+    [Task::start("backups", run(Arc::clone(&deps))), Task::start("compacted-backups", compacted::run(deps))]
 }
 
-async fn run(deps: BackupDependencies) {
+async fn run(deps: Arc<BackupDependencies>) {
     let Ok(interval_ms) = u64::try_from(deps.replicas.config().remote.backup_interval_ms) else { return };
     let interval = Duration::from_millis(interval_ms);
     let counts = &deps.counts;
@@ -176,7 +173,7 @@ fn led_partitions(deps: &BackupDependencies, image: &Image, topic: &str) -> Vec<
 /// One run of the backup, with the listing of the bucket that it works from.
 struct Round<'a> {
     deps: &'a BackupDependencies,
-    dir: String,
+    incarnation: TopicId,
     /// The objects of the backup before this round.
     listed: Generations,
     at: Millis,
@@ -188,31 +185,41 @@ struct Round<'a> {
 impl<'a> Round<'a> {
     /// Confirms the bucket's owner, and lists the backup.
     async fn begin(deps: &'a BackupDependencies, state: &WriterState, at: Millis) -> Result<Self, String> {
-        deps.owner.confirm().await?;
-        let dir = one_backup(deps.bucket.prefix(), state.incarnation);
-        let objects = deps.bucket.list(&dir).await.map_err(|error| error.to_string())?;
-        let names =
-            objects.iter().filter_map(|it| BackupObjectName::parse(it.name.strip_prefix(dir.as_str())?));
-        let listed = Generations(names.collect());
-        Ok(Self { deps, dir, listed, at, number: state.rounds, previously_written: state.written.clone() })
+        deps.tiering.owner().confirm().await?;
+        let incarnation = state.incarnation;
+        let listed = Generations(objects::list(deps.tiering.bucket(), incarnation).await?);
+        let previously_written = state.written.clone();
+        Ok(Self { deps, incarnation, listed, at, number: state.rounds, previously_written })
+    }
+
+    fn objects(&self) -> BackupObjects<'_> {
+        BackupObjects {
+            bucket: self.deps.tiering.bucket(),
+            incarnation: self.incarnation,
+            names: &self.listed.0,
+        }
+    }
+
+    /// Writes a section that belongs to this broker. It has no leader, so its epoch is 0.
+    async fn store_own(
+        &self,
+        section: fn(NodeId) -> BackupSection,
+        entries: Vec<Bytes>,
+        state: &mut WriterState,
+    ) -> Result<(), String> {
+        let section = section(self.deps.replicas.node());
+        state.written.insert(section, self.store(section, 0, entries).await?);
+        Ok(())
     }
 
     /// Writes all sections. The metadata follows the other contents, because it makes a new backup visible to
     /// a restore.
     async fn write_all(&self, state: &mut WriterState) -> Result<Outcome, String> {
         let image = self.deps.replicas.image();
-        let node = self.deps.replicas.node();
-        // Sections that belong to one broker have no leader, so they are all written with epoch 0.
-        let settings =
-            vec![block_in_place(|| contents::Settings::from_config(&self.deps.replicas.config())).encode()];
-        state.written.insert(
-            BackupSection::Settings(node),
-            self.store(BackupSection::Settings(node), 0, settings).await?,
-        );
+        let settings = block_in_place(|| contents::Settings::from_config(&self.deps.replicas.config()));
+        self.store_own(BackupSection::Settings, vec![settings.encode()], state).await?;
         let starts = self.update_log_starts(&image, &mut state.starts).await?;
-        state
-            .written
-            .insert(BackupSection::Starts(node), self.store(BackupSection::Starts(node), 0, starts).await?);
+        self.store_own(BackupSection::Starts, starts, state).await?;
 
         let outcome = self.write_positions(&image, state).await?;
 
@@ -224,9 +231,8 @@ impl<'a> Round<'a> {
 
         // Record which objects are still current, because unchanged ones keep their old timestamps.
         let names: Vec<Bytes> = state.written.values().map(|(name, _)| name.to_string().into()).collect();
-        state
-            .written
-            .insert(BackupSection::Valid(node), (self.put(BackupSection::Valid(node), 0, &names).await?, 0));
+        let valid = BackupSection::Valid(self.deps.replicas.node());
+        state.written.insert(valid, (self.put(valid, 0, &names).await?, 0));
         Ok(outcome)
     }
 
@@ -238,7 +244,11 @@ impl<'a> Round<'a> {
     ) -> Result<Vec<Bytes>, String> {
         let mut starts = match cached.take() {
             Some(starts) => starts,
-            None => self.read_stored_log_starts().await?,
+            None => {
+                let section = BackupSection::Starts(self.deps.replicas.node());
+                let stored = self.objects().newest(section, contents::decode_starts, &mut Vec::new()).await?;
+                stored.map(|(_, starts)| starts).unwrap_or_default()
+            }
         };
         Ok(block_in_place(|| {
             starts.retain(|id, _| image.topic_by_id(id.topic).is_some());
@@ -250,22 +260,6 @@ impl<'a> Round<'a> {
             });
             contents::encode_starts(cached.insert(starts))
         }))
-    }
-
-    /// Reads the log start offsets that this broker wrote before its restart, from the newest intact object.
-    async fn read_stored_log_starts(&self) -> Result<LogStarts, String> {
-        let section = BackupSection::Starts(self.deps.replicas.node());
-        let mut names: Vec<BackupObjectName> =
-            self.listed.0.iter().copied().filter(|name| name.section == section).collect();
-        names.sort();
-        while let Some(name) = names.pop() {
-            if let Some(entries) = self.read(name).await?
-                && let Ok(starts) = contents::decode_starts(&entries)
-            {
-                return Ok(starts);
-            }
-        }
-        Ok(LogStarts::new())
     }
 
     /// Stores the positions in these partitions of `__consumer_offsets`.
@@ -299,13 +293,9 @@ impl<'a> Round<'a> {
     /// Writes the positions of consumers, and then the log end offsets, which thus include all output for
     /// those positions.
     async fn write_positions(&self, image: &Image, state: &mut WriterState) -> Result<Outcome, String> {
-        let node = self.deps.replicas.node();
         let outcome = self.store_shards(&led_partitions(self.deps, image, OFFSETS_TOPIC), state).await?;
         if let Some(entries) = positions::collect_sources(self.deps) {
-            state.written.insert(
-                BackupSection::Sources(node),
-                self.store(BackupSection::Sources(node), 0, entries).await?,
-            );
+            self.store_own(BackupSection::Sources, entries, state).await?;
         }
         let mut existing_objects = self.listed.0.clone();
         existing_objects.extend(state.written.values().map(|(name, _)| *name));
@@ -315,9 +305,7 @@ impl<'a> Round<'a> {
                 principal";
             return Ok(Outcome::Incomplete(why.into()));
         };
-        state
-            .written
-            .insert(BackupSection::Ends(node), self.store(BackupSection::Ends(node), 0, entries).await?);
+        self.store_own(BackupSection::Ends, entries, state).await?;
         Ok(outcome)
     }
 
@@ -340,7 +328,7 @@ impl<'a> Round<'a> {
         state: &mut WriterState,
     ) -> Result<(), String> {
         // If the cluster's metadata was rolled back, for example, it must not replace the newer backup.
-        if let Some(reason) = self.deps.owner.hold_reason() {
+        if let Some(reason) = self.deps.tiering.owner().hold_reason() {
             return Err(format!("the metadata backup is not updated, because {reason}"));
         }
         let settings = block_in_place(|| contents::Settings::from_config(&self.deps.replicas.config()));
@@ -350,15 +338,10 @@ impl<'a> Round<'a> {
         let is_awaited = !Arc::ptr_eq(&state.security, &image.security);
         for section in [BackupSection::MetadataCopy, BackupSection::Metadata] {
             let before = if is_awaited { None } else { self.previously_written.get(&section).copied() };
-            state
-                .written
-                .insert(section, self.store_unless_unchanged(before, section, epoch, entries.clone()).await?);
+            let stored = self.store_unless_unchanged(before, section, epoch, entries.clone()).await?;
+            state.written.insert(section, stored);
         }
         state.security = Arc::clone(&image.security);
         Ok(())
-    }
-
-    fn path(&self, name: &BackupObjectName) -> String {
-        format!("{}{name}", self.dir)
     }
 }

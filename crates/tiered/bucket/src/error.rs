@@ -33,6 +33,12 @@ pub enum BucketError {
     Unusable(String),
 }
 
+impl From<BucketError> for String {
+    fn from(error: BucketError) -> Self {
+        error.to_string()
+    }
+}
+
 /// The underlying reason for a failure. Unlike that of a [`BucketError`], its message may contain secrets.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Cause {
@@ -97,6 +103,7 @@ impl Cause {
         match self {
             _ if has(Symptom::NoCertificates) => "Install the system's CA certificates, or set SSL_CERT_FILE",
             _ if has(Symptom::NoBucket) => "Create the bucket, or correct ottla.remote.storage.url",
+            Self::Store(object_store::Error::InvalidPath { .. }) => "Rename or delete that object",
             Self::Store(_) if has(Symptom::WrongDigest) => CHECK_CORRUPTION,
             Self::Store(_) if has(Symptom::ChecksumRefused) => {
                 "If the store lacks CRC64NVME, add checksum_algorithm=none to ottla.remote.storage.options"

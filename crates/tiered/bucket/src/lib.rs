@@ -25,15 +25,15 @@ use std::{
     sync::{Arc, Weak, atomic::Ordering},
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::{TryFutureExt, future::BoxFuture};
 use ottla_config::StoreConfig;
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
 pub use self::{
-    buffers::BufferPool, error::BucketError, limiter::Permit, probe::StoreCapabilities, upload::Upload,
-    write::Verification,
+    buffers::BufferPool, error::BucketError, limiter::Permit, probe::StoreCapabilities,
+    settings::aws_identity, upload::Upload, write::Verification,
 };
 use self::{client::WriteTarget, error::Cause, store::Store};
 
@@ -62,11 +62,18 @@ impl Bucket {
     /// # Errors
     /// If the settings are invalid.
     pub fn open(config: &StoreConfig) -> Result<Self, BucketError> {
-        Ok(Self {
-            store: Arc::new(Store::open(config)?),
-            prefix: config.prefix.clone(),
-            part_buffers: Mutex::default(),
-        })
+        Self::open_with(config, None)
+    }
+
+    /// Like [`open`](Self::open), but with `on_retry`, a request that meets throttling or an outage is
+    /// retried for four times the request timeout. This is for long work that one failure would throw away.
+    /// `on_retry` gets a warning for the operator, and is called less often the more requests fail.
+    ///
+    /// # Errors
+    /// If the settings are invalid.
+    pub fn open_with(config: &StoreConfig, on_retry: Option<fn(&str)>) -> Result<Self, BucketError> {
+        let store = Arc::new(Store::open(config, on_retry)?);
+        Ok(Self { store, prefix: config.prefix.clone(), part_buffers: Mutex::default() })
     }
 
     /// Makes all further writes and deletions fail without sending a request. This cannot be undone.
@@ -191,24 +198,10 @@ impl Bucket {
         self.store.request("read", name, self.store.client.get(name, max_bytes))
     }
 
-    /// Appends a range of an object to `out`. An empty range needs no request.
+    /// Reads a range of an object into a buffer of the pool. An empty range needs no request.
     ///
     /// # Errors
     /// If the object is missing or the store fails. Also if the store sends more or fewer bytes.
-    pub fn read<'a>(
-        &'a self,
-        name: &'a str,
-        range: Range<u64>,
-        mut out: BytesMut,
-    ) -> BoxFuture<'a, Result<BytesMut, BucketError>> {
-        out.resize(out.len() + range.end.saturating_sub(range.start) as usize, 0);
-        self.store.request("read", name, self.store.client.read(name, range, out))
-    }
-
-    /// Reads a range of an object into a buffer of the pool.
-    ///
-    /// # Errors
-    /// As for [`read`](Self::read).
     pub fn read_pooled<'a>(
         &'a self,
         name: &'a str,

@@ -1,9 +1,9 @@
 //! Checks that a store works, by trying each kind of request that brokers make.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use crate::{Bucket, BucketError, Verification, client::WriteTarget, error::Cause};
+use crate::{Bucket, BucketError, BufferPool, Verification, client::WriteTarget, error::Cause};
 
 const TEXT: &[u8] = b"Ottla has tried this store. The object can be deleted.\n";
 
@@ -63,7 +63,7 @@ impl Bucket {
     }
 
     async fn expect_text(&self, name: &str, at: u64) -> Result<(), BucketError> {
-        let contents = self.read(name, at..at + TEXT.len() as u64, BytesMut::new()).await?;
+        let contents = self.read_pooled(name, at..at + TEXT.len() as u64, &BufferPool::new(0)).await?;
         if contents == TEXT { Ok(()) } else { Err(self.store.error("read", name, &Cause::Corrupted)) }
     }
 }

@@ -1,6 +1,7 @@
 //! Builds the client of a store. Settings come from the environment, then from our defaults, then from the
 //! configured options, with later sources taking precedence.
 
+mod aws;
 mod checks;
 mod credentials;
 
@@ -14,6 +15,7 @@ use object_store::{
 };
 use ottla_config::{StoreConfig, StoreLocation};
 
+pub use self::aws::aws_identity;
 pub(crate) use self::checks::is_url_and_header_safe;
 use self::{
     checks::{check_azure, check_header_safe, check_s3, is_http},
@@ -40,9 +42,13 @@ pub(crate) fn secrets(options: &Options) -> Vec<String> {
 }
 
 /// Builds the client. `timeout` limits the time without progress.
-pub(crate) fn open(config: &StoreConfig, timeout: Duration) -> Result<Client, Cause> {
+pub(crate) fn open(
+    config: &StoreConfig,
+    timeout: Duration,
+    on_retry: Option<fn(&str)>,
+) -> Result<Client, Cause> {
     let options = config.options.as_slice();
-    let cloud = Cloud { timeout, options };
+    let cloud = Cloud { timeout, on_retry, options };
     match &config.location {
         StoreLocation::Directory(root) => {
             options.first().map_or(Ok(()), |(name, _)| Err(unknown_option(name)))?;
@@ -61,6 +67,7 @@ fn unknown_option(name: &str) -> Cause {
 /// The settings that all clouds have.
 struct Cloud<'a> {
     timeout: Duration,
+    on_retry: Option<fn(&str)>,
     options: &'a Options,
 }
 
@@ -72,7 +79,7 @@ impl Cloud<'_> {
     }
 
     fn connector(&self) -> Connector {
-        Connector { timeout: self.timeout, azure: None }
+        Connector { timeout: self.timeout, on_retry: self.on_retry, azure: None }
     }
 
     /// Returns the options with parsed names. Fails for unknown names, and for HTTP client options that our
@@ -94,7 +101,7 @@ impl Cloud<'_> {
         store.map_err(|error| Cause::Settings(describe(&error, &secrets(self.options))))
     }
 
-    fn s3(&self, bucket: &str) -> Result<Client, Cause> {
+    fn s3_builder(&self, bucket: &str) -> Result<AmazonS3Builder, Cause> {
         // Signing the payload costs a SHA-256 of all bytes, while a CRC also detects corruption and is many
         // times faster. Bulk deletion is disabled because we delete objects one by one, and not every server
         // supports it.
@@ -120,7 +127,11 @@ impl Cloud<'_> {
         if is_http("endpoint", endpoint)? {
             builder = builder.with_allow_http(true);
         }
-        builder = builder.with_http_connector(self.connector());
+        Ok(builder.with_http_connector(self.connector()))
+    }
+
+    fn s3(&self, bucket: &str) -> Result<Client, Cause> {
+        let builder = self.s3_builder(bucket)?;
         // Only a built store reveals which credential provider the library has chosen, so build it once to
         // get the provider, and again with that provider wrapped in our check.
         let provider = checked(self.map_build_error(builder.clone().build())?.credentials());

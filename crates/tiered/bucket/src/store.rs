@@ -58,12 +58,12 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn open(config: &StoreConfig) -> Result<Self, BucketError> {
+    pub(crate) fn open(config: &StoreConfig, on_retry: Option<fn(&str)>) -> Result<Self, BucketError> {
         let secrets = settings::secrets(&config.options);
         let timeout = Duration::from_millis(config.request_timeout_ms.max(1).unsigned_abs()).min(MAX_TIMEOUT);
         let test_name = format!("{}ottla-checksum-test", config.prefix);
-        let client =
-            if is_valid_name(&test_name) { settings::open(config, timeout) } else { Err(Cause::InvalidName) };
+        let client = settings::open(config, timeout, on_retry)
+            .and_then(|client| is_valid_name(&test_name).then_some(client).ok_or(Cause::InvalidName));
         let root = if let StoreLocation::Directory(root) = &config.location {
             Some(root.as_path().into())
         } else {

@@ -122,24 +122,23 @@ async fn refuses_changes_when_the_root_is_missing() {
 }
 
 #[tokio::test]
-async fn appends_to_the_same_memory_when_range_is_read() {
-    let (_parent, _, bucket) = directory();
-    bucket.put("a", Bytes::from_static(b"0123456789")).await.expect("written");
-    let mut out = BytesMut::with_capacity(100);
-    out.extend_from_slice(b"x");
-    let address = out.as_ptr();
-    let out = bucket.read("a", 2..5, out).await.expect("read");
-    assert_eq!((&out[..], out.as_ptr(), out.capacity()), (&b"x234"[..], address, 100));
-}
-
-#[tokio::test]
 async fn names_the_error_when_object_is_missing_or_short() {
     let (_parent, _, bucket) = directory();
     bucket.put("a", Bytes::from_static(b"0123456789")).await.expect("written");
     assert!(bucket.get("b", 10).await.expect_err("missing").is_missing());
     assert!(bucket.get("a", 9).await.expect_err("too large").has_wrong_size());
-    let short = bucket.read("a", 5..11, BytesMut::new()).await.expect_err("short");
+    let short = bucket.read_pooled("a", 5..11, &BufferPool::new(0)).await.expect_err("short");
     assert!(short.has_wrong_size() && !short.is_missing());
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn blames_the_file_when_its_name_is_not_utf8() {
+    use std::{ffi::OsStr, os::unix::ffi::OsStrExt as _};
+    let (_parent, root, bucket) = directory();
+    fs::write(root.join(OsStr::from_bytes(b"odd\xff")), b"").expect("written");
+    let error = bucket.list("").await.expect_err("the name is invalid").to_string();
+    assert!(error.contains("odd") && error.ends_with("Rename or delete that object"), "{error}");
 }
 
 #[tokio::test]

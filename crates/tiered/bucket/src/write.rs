@@ -20,7 +20,7 @@ use crate::{
     Store,
     client::WriteTarget,
     error::Cause,
-    transport::{LARGE_BYTES, WRITE, WriteContext},
+    transport::{LARGE_BYTES, WRITE, WriteContext, is_outage},
 };
 
 /// Maximum number of attempts for a write that is large or arrives corrupted. After that, the whole upload
@@ -179,10 +179,4 @@ impl Store {
             attempts += 1;
         }
     }
-}
-
-/// True if a failure is caused by an outage, and so says nothing about the request itself. Status 500 is
-/// excluded, because some stores return it for corrupt bytes.
-fn is_outage(status: Option<StatusCode>) -> bool {
-    status.is_none_or(|status| matches!(status.as_u16(), 408 | 429 | 502..=504))
 }

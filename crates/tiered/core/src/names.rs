@@ -64,6 +64,12 @@ impl ObjectNames {
         format!("{}{}", self.manifest.trim_end_matches(MANIFEST), crate::scan::MARKER)
     }
 
+    /// Returns the name of the object with the log start offset, which exists only if that has been within
+    /// the segment.
+    pub fn log_start(&self) -> String {
+        format!("{}.log-start", self.manifest.trim_end_matches(MANIFEST))
+    }
+
     /// Like [`Self::for_segment`], but also checks that the objects belong to the segment. Clients can write
     /// the custom metadata, and must not be able to make a broker delete arbitrary objects.
     ///

@@ -59,9 +59,9 @@ pub enum OwnerObject {
     Claim(Generation),
     /// The newest [`Heartbeat`] of a broker.
     Heartbeat(Generation, NodeId),
-    /// An empty object that suspends all deletions in this generation, because the owner's metadata was
-    /// rolled back and may have outdated retention settings.
-    Hold(Generation),
+    /// An empty object that shows which version the owner's configs have reached. Metadata with a lower
+    /// version was rolled back, and may have outdated retention settings.
+    Configs(Generation, i64),
 }
 
 impl OwnerObject {
@@ -76,7 +76,7 @@ impl OwnerObject {
         match self {
             Self::Claim(generation) => format!("{directory}claim-{generation}"),
             Self::Heartbeat(generation, node) => format!("{directory}heartbeat-{generation}-{node}"),
-            Self::Hold(generation) => format!("{directory}hold-{generation}"),
+            Self::Configs(generation, version) => format!("{directory}configs-{generation}-{version}"),
         }
     }
 
@@ -88,7 +88,7 @@ impl OwnerObject {
         let object = match kind {
             "claim" => Self::Claim(generation),
             "heartbeat" => Self::Heartbeat(generation, words.next()?.parse().ok()?),
-            "hold" => Self::Hold(generation),
+            "configs" => Self::Configs(generation, words.next()?.parse().ok()?),
             _ => return None,
         };
         (object.name(prefix) == name).then_some(object)
@@ -207,16 +207,6 @@ impl Claims {
             "{reason}. Check ottla.remote.storage.url. If no other cluster uses the bucket, run ottla remote \
              claim"
         ))
-    }
-
-    /// Returns the generation in which the owner took over the logs of another incarnation. `None` if the
-    /// owner did not start from a restore.
-    pub fn restore_of_owner(&self) -> Option<Generation> {
-        let owner = &self.owner()?.identity;
-        let mut intact = self.0.iter().filter_map(|(generation, claim)| Some((*generation, claim.as_ref()?)));
-        let (generation, first) = intact.find(|(_, claim)| claim.identity == *owner)?;
-        // The owner was restored if its first claim has a parent.
-        first.parent.and(Some(generation))
     }
 
     /// Returns the generation that a restore continues: the last one of `from`, or else the owner's.

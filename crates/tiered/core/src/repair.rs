@@ -1,6 +1,6 @@
 //! The rules by which the leader of a tiered partition repairs its log and the catalog from the bucket
-//! (docs/adr/0041). The *catalog* is the list of remote segments in `__remote_log_metadata`. It can lose
-//! entries, but the bucket describes itself, because each segment has a manifest object with its metadata.
+//! (docs/adr/0041 and 0090). The *catalog* is the list of remote segments in `__remote_log_metadata`. It can
+//! lose entries, but the bucket describes itself, because each segment has a manifest with its metadata.
 //!
 //! The rules serve two occasions:
 //!
@@ -27,7 +27,7 @@ use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 
 pub use self::{
-    pending_leader::{PartitionInventory, drop_late_uploads, plan, resumed_prefix},
+    pending_leader::{PartitionInventory, drop_late_uploads, has_all_uploads, plan, resumed_prefix},
     schedule::{GapCheckKey, ScrubSchedule},
 };
 use crate::{

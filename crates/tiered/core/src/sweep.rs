@@ -16,7 +16,7 @@ mod topics;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_storage_core::{Lineage, retention::RetentionLimits};
+use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 pub use self::{
@@ -44,14 +44,6 @@ impl GracePeriod {
     /// True if the period that began at the store's time `since` has ended.
     pub fn is_over(self, since: Millis) -> bool {
         self.is_off() || self.store_now.is_some_and(|now| now.0.saturating_sub(since.0) >= self.ms)
-    }
-
-    /// Returns the retention limits that apply in a cluster that was restored from the bucket at the store's
-    /// time `restored_at`. Retention is suspended for one grace period after a restore. Otherwise the log
-    /// start could pass the restored committed offset of a group that has not reconnected yet, and
-    /// `auto.offset.reset=latest` would then skip all later records.
-    pub fn retention(self, limits: RetentionLimits, restored_at: Option<Millis>) -> RetentionLimits {
-        if restored_at.is_none_or(|at| self.is_over(at)) { limits } else { RetentionLimits::NONE }
     }
 }
 

@@ -62,7 +62,6 @@ pub(crate) enum Purpose {
 pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose) -> Result<(), String> {
     // `Leadership::run_while_current` cancels each of the following steps as soon as the leadership ends.
     let generation = leadership.run_while_current(leadership.shared.owner.confirm()).await?;
-    probe_store(leadership).await?;
     leadership
         .run_while_current(Box::pin(descriptions::ensure(&leadership.shared, leadership.replica.id().topic)))
         .await?;
@@ -81,8 +80,9 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
     let mut has_manifest = false;
     if let Err(reason) = upload(leadership, source, &segment, generation, &mut has_manifest).await {
         if leadership.is_current() {
-            // Make the next upload test the object store first.
-            shared.probe.require();
+            // Each attempt adds a segment to every broker's catalog, so the next one should wait until the
+            // object store accepts writes again.
+            shared.owner.require_heartbeat();
         }
         // Once the manifest may exist, keep the objects, because a later leader may find it and continue
         // after this segment.
@@ -114,14 +114,6 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
     let ms = shared.clock.ticks().since(began);
     info!("Uploaded offsets {base} to {last} of {name} to the bucket: {} bytes in {ms} ms", segment.size);
     Ok(())
-}
-
-/// Tests the object store with a small write if an earlier upload has failed.
-async fn probe_store(leadership: &Leadership) -> Result<(), String> {
-    let shared = &leadership.shared;
-    let _permit = leadership.run_while_current(shared.probe.acquire()).await?;
-    // The probe continues even if the leadership ends, so that it deletes its object.
-    shared.probe.run_if_needed(&shared.bucket, shared.replicas.node(), shared.stopped()).await
 }
 
 /// Returns the local segment at `base` and the metadata for its upload, or `None` if it is no longer the next

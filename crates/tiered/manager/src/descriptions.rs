@@ -6,7 +6,7 @@
 //! include the broker's defaults, so brokers with different defaults would otherwise keep overwriting each
 //! other.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use ottla_bucket::{Bucket, BucketError};
@@ -16,7 +16,6 @@ use ottla_net::blocking::block_in_place;
 use ottla_tiered_core::{
     FormatError,
     description::{self, MAX_DESCRIPTION_BYTES, TopicDescription},
-    scan::MARKER,
 };
 use ottla_types::{Millis, NO_LEADER, TopicId, WarnEachMinute, millis};
 use tokio::time::{sleep, timeout};
@@ -55,24 +54,6 @@ pub fn read(
             Err(error) => return Err(error),
         };
         Ok(Some(decoded.map_err(|why| FormatError(format!("{name} is corrupt: {why}")))))
-    })
-}
-
-/// Lists the topics that have a description or a notice of deletion.
-///
-/// # Errors
-/// If the store fails.
-#[must_use]
-pub fn list(bucket: &Bucket) -> BoxFuture<'_, Result<BTreeSet<TopicId>, BucketError>> {
-    Box::pin(async move {
-        let directory = description::directory(bucket.prefix());
-        let mut topics = BTreeSet::new();
-        for object in bucket.list(&directory).await? {
-            let id =
-                |suffix| object.name.strip_prefix(&directory)?.strip_suffix(suffix)?.parse::<TopicId>().ok();
-            topics.extend(id(".json").or_else(|| id(MARKER)));
-        }
-        Ok(topics)
     })
 }
 
@@ -140,7 +121,7 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
         return Ok(());
     }
     let current = inputs.describe(shared, &image, topic).ok_or(crate::metadata::NOT_READY)?;
-    let stored = read(&shared.bucket, id).await.map_err(|error| error.to_string())?;
+    let stored = read(&shared.bucket, id).await?;
     // A corrupt description is treated like a missing one.
     let stored = stored.and_then(|stored| stored.inspect_err(|why| warn!("{why}. Rewriting it")).ok());
     // Any leader writes a missing description, but only the first leader updates an outdated one.
@@ -157,7 +138,7 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
             return Ok(());
         }
         let name = description::name(shared.bucket.prefix(), id);
-        shared.bucket.put(&name, current.encode()).await.map_err(|error| error.to_string())?;
+        shared.bucket.put(&name, current.encode()).await?;
     }
     shared.descriptions.0.lock().insert(id, (inputs, now));
     Ok(())

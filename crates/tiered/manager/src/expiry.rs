@@ -18,7 +18,7 @@ use ottla_types::{LeaderEpoch, Millis};
 use tracing::{info, warn};
 
 use crate::{
-    abandoned,
+    abandoned, log_start,
     metadata::NOT_READY,
     shared::{JobContext, Leadership, NO_DISK, describe, local_log},
 };
@@ -38,11 +38,11 @@ pub(crate) fn with_sweep<T>(
 /// Returns the new log start and the segments to delete, including those whose deletion has already started
 /// and is due to continue.
 pub(crate) fn plan(shared: &JobContext, segments: &PartitionSegments, log: &LeaderLog) -> Expiry {
-    let limits = shared.grace().retention(log.retention, shared.owner.restored_at());
     // Use the earliest time that could be correct, so that a clock that is ahead cannot expire new records.
     let now = shared.clock.earliest();
-    let mut expiry =
-        with_sweep(shared, segments, log.leader_epoch, |sweep| sweep.expiry(&local_log(log), limits, now));
+    let mut expiry = with_sweep(shared, segments, log.leader_epoch, |sweep| {
+        sweep.expiry(&local_log(log), log.retention, now)
+    });
     expiry.obsolete.extend(due_deletions(shared, segments));
     expiry
 }
@@ -69,6 +69,7 @@ pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
         // Do this even if the log start is unchanged, because it may not have been persisted yet.
         if replica.expire_remote(*epoch, log_start) { Ok(obsolete) } else { Err(NO_DISK.to_owned()) }
     })?;
+    leadership.run_while_current(log_start::store(leadership)).await?;
     obsolete.truncate(MAX_SEGMENTS);
     // An error is returned only at the end, because the segments left in `obsolete` can still be deleted.
     let checked =
@@ -145,13 +146,13 @@ async fn write_deletion_marker(
     // Without usable names, no object will be deleted, so no grace period is needed.
     let Ok(names) = ObjectNames::for_deletion(bucket.prefix(), segment) else { return Ok(Millis(0)) };
     let marker = names.marker();
-    if let Some(existing) = bucket.head(&marker).await.map_err(|error| error.to_string())? {
+    if let Some(existing) = bucket.head(&marker).await? {
         return Ok(existing.modified);
     }
     shared.owner.confirm_deletions().await?;
-    bucket.put(&marker, Bytes::new()).await.map_err(|error| error.to_string())?;
+    bucket.put(&marker, Bytes::new()).await?;
     info!("Marked the remote segment with {} as deleted, because {why}", describe(segment));
-    let written = bucket.head(&marker).await.map_err(|error| error.to_string())?;
+    let written = bucket.head(&marker).await?;
     written
         .map(|it| it.modified)
         .ok_or_else(|| format!("the new object {marker} is missing. Check the store"))
@@ -190,9 +191,10 @@ pub(crate) async fn delete_objects(
     match ObjectNames::for_deletion(shared.bucket.prefix(), segment) {
         Ok(names) => {
             let marker = names.marker();
+            let start = names.log_start();
             // Delete the manifest first, because a restore takes it as proof that the other objects exist.
-            let names = [&names.manifest, &names.indexes, &names.log, &marker].map(String::as_str);
-            shared.bucket.delete(&names).await.map_err(|error| error.to_string())?;
+            let names = [&names.manifest, &names.indexes, &names.log, &start, &marker].map(String::as_str);
+            shared.bucket.delete(&names).await?;
             info!("Deleted the remote segment with {name}, because {why}");
         }
         // Return no error, because a retry would fail too, and would hold back all later segments.

@@ -10,8 +10,8 @@
 //! | `offload` | verifies remote segments before a replica deletes the local ones |
 //! | `driver` | schedules the jobs of the tiered partitions that this broker leads |
 //! | `copy` | uploads one segment |
-//! | `probe` | holds back uploads while the store is failing |
 //! | `expiry` | moves the log start, and deletes remote segments |
+//! | `log_start` | stores a log start that lies within a remote segment |
 //! | `sweep` | cleans up the objects of topics that are deleted, missing, or no longer tiered |
 //! | `notices` | reads and writes the objects that record the deletion of a topic |
 //! | `descriptions` | keeps a description of each tiered or compacted topic in the bucket |
@@ -26,11 +26,11 @@ pub mod descriptions;
 mod driver;
 mod expiry;
 pub mod guards;
+mod log_start;
 mod metadata;
 pub mod notices;
 mod offload;
 pub mod owner;
-mod probe;
 mod quota;
 mod reader;
 mod repair;
@@ -54,19 +54,15 @@ use ottla_net::peer::PeerOptions;
 use ottla_replica_manager::{RemoteLogs, ReplicaManager};
 use ottla_service::Task;
 use ottla_tiered_core::owner::is_restore_test;
-use ottla_types::{Clock, TopicId};
+use ottla_types::{Clock, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::info;
 
-pub use self::{
-    counts::{Progress, SegmentTotals, TieringMetrics, TopicCounts},
-    repair::compacted::{CompactedBackups, RestoreOutcome},
-};
+pub use self::counts::{Progress, SegmentTotals, TieringMetrics, TopicCounts};
 use self::{
     metadata::RemoteMetadataLog,
     owner::{Owner, RoundContext},
-    probe::Probe,
     quota::Quota,
     reader::Reader,
     shared::{Descriptions, JobContext, offloads::Offloads},
@@ -86,8 +82,6 @@ pub struct TieringDependencies {
     pub listener: String,
     /// Settings for connections to that listener.
     pub peers: PeerOptions,
-    /// The backups from which replicas of compacted topics recover lost records.
-    pub backups: Box<dyn CompactedBackups>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
     /// Source of segment ids and of jitter.
@@ -106,17 +100,8 @@ impl Tiering {
     /// # Errors
     /// If the settings of the store are invalid.
     pub fn start(store: &StoreConfig, dependencies: TieringDependencies) -> Result<Arc<Self>, BucketError> {
-        let TieringDependencies {
-            cluster_id,
-            replicas,
-            image,
-            controller,
-            listener,
-            peers,
-            backups,
-            clock,
-            random,
-        } = dependencies;
+        let TieringDependencies { cluster_id, replicas, image, controller, listener, peers, clock, random } =
+            dependencies;
         let bucket = Bucket::open(store)?;
         let bucket = Arc::new(if is_restore_test(&cluster_id) { bucket.read_only() } else { bucket });
         let owner = Arc::new(Owner::new(bucket.clone(), cluster_id, image.clone()));
@@ -128,7 +113,6 @@ impl Tiering {
             bucket.clone(),
             metadata.clone(),
             offloads.clone(),
-            owner.clone(),
             replicas.clone(),
             counts.clone(),
             clock.clone(),
@@ -148,17 +132,18 @@ impl Tiering {
             request_timeout_ms: store.request_timeout_ms,
             random: Mutex::new(random),
             copy_quota: Quota::default(),
-            probe: Probe::new(),
             descriptions: Descriptions::default(),
             progress: Mutex::default(),
             scrubs: Default::default(),
             markers: Mutex::default(),
             intact_uploads: Mutex::default(),
+            stored_starts: Mutex::default(),
+            blocked_leaders: Mutex::default(),
             stop: watch::Sender::new(false),
         });
         let tasks = vec![
             Task::start("tiered-uploads", driver::run(shared.clone(), reader)),
-            Task::start("tiered-pending-leaders", repair::pending_leader::run(shared.clone(), backups)),
+            Task::start("tiered-pending-leaders", repair::pending_leader::run(shared.clone())),
             Task::start("tiered-metadata", run_catalog_and_sweep(shared.clone())),
             Task::start("tiered-owner", run_as_owner(shared.clone())),
         ];
@@ -219,6 +204,14 @@ impl Tiering {
         topics
     }
 
+    /// Returns the first `limit` partitions that are offline because the comparison of their logs with the
+    /// bucket fails, each with a message that states the cause and the remedy.
+    #[must_use]
+    pub fn blocked_leaders(&self, limit: usize) -> Vec<(TopicPartition, String)> {
+        let blocked = self.shared.blocked_leaders.lock();
+        blocked.iter().take(limit).map(|(name, message)| (name.clone(), message.clone())).collect()
+    }
+
     /// Cancels all uploads and deletions, without waiting for the bucket. Call it before the logs are closed.
     pub async fn stop(&self) {
         self.shared.stop.send_replace(true);
@@ -256,11 +249,12 @@ async fn run_as_owner(shared: Arc<JobContext>) {
         info!("This cluster is a restore test (--test). It reads {}, and never writes there", shared.bucket);
         return shared.stopped().await;
     }
-    let JobContext { owner, bucket, image, metadata, replicas, counts, clock, .. } = &*shared;
-    let context = RoundContext { owner, bucket, image, metadata, replicas, counts, clock: &**clock };
+    let JobContext { owner, metadata, replicas, controller, counts, clock, .. } = &*shared;
+    let context = RoundContext { owner, metadata, replicas, controller, counts, clock: &**clock };
     tokio::select! {
         () = shared.stopped() => {}
         () = owner::run(&context, shared.random()) => {}
+        () = owner::version_configs(&context) => {}
         () = descriptions::run(&shared) => {}
         () = offload::run(&shared) => {}
     }

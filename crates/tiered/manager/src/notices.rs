@@ -37,7 +37,7 @@ async fn read_one(bucket: &Bucket, topic: TopicId, kind: NoticeKind) -> Result<O
     };
     let epoch = str::from_utf8(&bytes).ok().and_then(|text| text.strip_suffix('\n')?.parse().ok());
     let epoch = epoch.ok_or_else(|| format!("the object {name} is corrupt. Delete it"))?;
-    let listed = bucket.head(&name).await.map_err(|error| error.to_string())?;
+    let listed = bucket.head(&name).await?;
     Ok(listed.map(|listed| Notice { epoch, at: listed.modified }))
 }
 
@@ -67,11 +67,8 @@ pub fn remove<'a>(
     kinds: &'a [NoticeKind],
 ) -> BoxFuture<'a, Result<(), String>> {
     Box::pin(async move {
-        for kind in kinds {
-            let name = kind.object(bucket.prefix(), topic);
-            bucket.delete(&[name.as_str()]).await.map_err(|error| error.to_string())?;
-        }
-        Ok(())
+        let names: Vec<String> = kinds.iter().map(|kind| kind.object(bucket.prefix(), topic)).collect();
+        Ok(bucket.delete(&Vec::from_iter(names.iter().map(String::as_str))).await?)
     })
 }
 

@@ -9,51 +9,59 @@
 //! if one is due, and reads the claims. Callers wait for the next round, so that concurrent confirmations
 //! share the same requests.
 //!
-//! The heartbeat object also reveals two dangers that claims cannot:
+//! Rounds also reveal two dangers that claims cannot:
 //!
 //! - A *clone* is a second process that runs from a copy of this broker's disk, and so writes the same
 //!   heartbeat. The newer process must not change the bucket, and the older one suspends its deletions.
 //! - If the cluster's metadata was rolled back and has lost config changes, outdated retention settings could
-//!   delete records. A *hold* object then suspends all deletions until an operator claims the bucket again.
+//!   delete records. All deletions then wait until an operator claims the bucket again (`rollback`).
 //!
 //! A *restore test* is a temporary cluster that only reads the bucket, so its confirmations always fail.
 
 mod directory;
+mod rollback;
 mod rounds;
 mod takeover;
 
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use futures::future::BoxFuture;
 use ottla_bucket::Bucket;
+use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
-use ottla_tiered_core::{
-    owner::{CloneStatus, ClusterIdentity, Generation, History},
-    sweep::GracePeriod,
-};
-use ottla_types::{Millis, REMOTE_METADATA_TOPIC};
+use ottla_replica_manager::ReplicaManager;
+use ottla_tiered_core::owner::{CloneStatus, ClusterIdentity, Generation, History};
+use ottla_types::{Clock, Millis, REMOTE_METADATA_TOPIC};
+use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
-    time::timeout,
+    time::{Instant, timeout},
 };
 
-pub(crate) use self::rounds::{RoundContext, run};
 pub use self::{directory::read_claims, takeover::Takeover};
+pub(crate) use self::{rollback::version_configs, rounds::run};
+use crate::{TieringMetrics, metadata::RemoteMetadataLog};
 
 /// How long a confirmation waits for a conclusive round before it fails.
 const MAX_WAIT: Duration = Duration::from_secs(90);
+
+/// Duration of a round after which the cluster's status reports the store as failing.
+const SLOW_ROUND: Duration = Duration::from_secs(5);
+
+/// Number of objects that are deleted after one confirmation.
+pub const DELETE_BATCH_SIZE: usize = 100;
 
 /// The reason given while two processes write the same heartbeat.
 const CLONED: &str = "two processes run from clones of this broker's disk. Stop the clone. For a test, use \
                       ottla storage restore --test";
 
-/// The reason given while the bucket has a hold object, which suspends deletions.
+/// The reason given while the bucket shows a newer version of the configs than the metadata has.
 const ROLLED_BACK: &str = "the cluster's metadata was rolled back, and has lost config changes. \
                          Check the topics and their retention, then run ottla remote claim";
 
@@ -64,8 +72,22 @@ pub struct Owner {
     image: Arc<ImageCell>,
     /// Number of rounds that have begun.
     begun: AtomicU64,
+    /// Time at which the running round began. `None` between rounds.
+    running_since: Mutex<Option<Instant>>,
     wants_round: Notify,
+    /// True if the next round must write a heartbeat even if none is due.
+    needs_heartbeat: AtomicBool,
     last_round: watch::Sender<Round>,
+}
+
+/// The parts of the broker that the rounds use.
+pub(crate) struct RoundContext<'a> {
+    pub(crate) owner: &'a Owner,
+    pub(crate) metadata: &'a RemoteMetadataLog,
+    pub(crate) replicas: &'a ReplicaManager,
+    pub(crate) controller: &'a ActiveController,
+    pub(crate) counts: &'a TieringMetrics,
+    pub(crate) clock: &'a dyn Clock,
 }
 
 /// The result of a round.
@@ -75,7 +97,6 @@ struct Round {
     status: OwnershipStatus,
     /// The store's time of this process's last heartbeat.
     store_now: Option<Millis>,
-    restored_at: Option<Millis>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -96,26 +117,34 @@ enum OwnershipStatus {
 struct Ownership {
     generation: Generation,
     clones: CloneStatus,
-    /// True if the bucket has a hold object, which suspends deletions because the metadata was rolled back.
-    has_hold: bool,
+    /// True if the metadata has lost config changes.
+    is_rolled_back: bool,
 }
 
 impl Ownership {
-    /// True if it is known whether a clone of this process runs.
-    fn knows_clones(self) -> bool {
-        self.clones != CloneStatus::Unknown
-    }
-
     /// Returns the reason why deletions are suspended, if they are.
     fn hold_reason(self) -> Option<&'static str> {
-        if self.clones == CloneStatus::Other { Some(CLONED) } else { self.has_hold.then_some(ROLLED_BACK) }
+        if self.clones == CloneStatus::Other {
+            Some(CLONED)
+        } else {
+            self.is_rolled_back.then_some(ROLLED_BACK)
+        }
     }
 }
 
 impl Owner {
     pub(crate) fn new(bucket: Arc<Bucket>, cluster_id: Arc<str>, image: Arc<ImageCell>) -> Self {
         let last_round = watch::Sender::new(Round::default());
-        Self { bucket, cluster_id, image, begun: AtomicU64::new(0), wants_round: Notify::new(), last_round }
+        Self {
+            bucket,
+            cluster_id,
+            image,
+            begun: AtomicU64::new(0),
+            running_since: Mutex::default(),
+            wants_round: Notify::new(),
+            needs_heartbeat: AtomicBool::new(false),
+            last_round,
+        }
     }
 
     /// Returns the generation in which this cluster owns the bucket, based on a read that begins after this
@@ -138,32 +167,31 @@ impl Owner {
         })
     }
 
+    /// Makes confirmations fail until the store has accepted another write, which is a heartbeat.
+    pub(crate) fn require_heartbeat(&self) {
+        self.needs_heartbeat.store(true, Ordering::SeqCst);
+    }
+
+    /// Deletes objects in the given order, and confirms before each batch that this broker may do so.
+    ///
+    /// # Errors
+    /// As [`confirm_deletions`](Self::confirm_deletions).
+    pub fn delete<'a>(&'a self, names: &'a [String]) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            for batch in names.chunks(DELETE_BATCH_SIZE) {
+                self.confirm_deletions().await?;
+                let batch: Vec<&str> = batch.iter().map(String::as_str).collect();
+                self.bucket.delete(&batch).await?;
+            }
+            Ok(())
+        })
+    }
+
     /// Returns the store's time of the last heartbeat, so it is never ahead of the store's clock. `None`
     /// until this cluster is confirmed as the owner.
     #[must_use]
     pub fn store_now(&self) -> Option<Millis> {
         self.last_round.borrow().store_now
-    }
-
-    /// Returns the store's time of the restore that created the owning cluster, if there was one. It is known
-    /// only after a confirmation.
-    pub(crate) fn restored_at(&self) -> Option<Millis> {
-        self.last_round.borrow().restored_at
-    }
-
-    /// True if this cluster was restored within the last `grace_ms`, or if that is not known yet.
-    pub(crate) fn may_be_newly_restored(&self, grace_ms: i64) -> bool {
-        let last = self.last_round.borrow();
-        let grace = GracePeriod { ms: grace_ms, store_now: last.store_now };
-        if grace.is_off() || self.is_restore_test() || matches!(last.status, OwnershipStatus::Refused(_)) {
-            return false;
-        }
-        match last.restored_at {
-            Some(at) => !grace.is_over(at),
-            // Whether there was a restore is unknown until the first heartbeat. A cluster without
-            // `__remote_log_metadata` was not restored.
-            None => last.store_now.is_none() && self.identity().is_some(),
-        }
     }
 
     /// Returns this cluster's generation, if the last round has confirmed it. Makes no request.
@@ -182,6 +210,17 @@ impl Owner {
         match self.last_round.borrow().status {
             OwnershipStatus::Owns(ownership) => ownership.hold_reason(),
             _ => None,
+        }
+    }
+
+    /// Returns the reason why this broker cannot use the bucket, if the latest round shows one. Makes no
+    /// request.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        let is_slow = self.running_since.lock().is_some_and(|since| since.elapsed() > SLOW_ROUND);
+        match &self.last_round.borrow().status {
+            OwnershipStatus::Failed(reason) | OwnershipStatus::Refused(reason) => Some(reason.clone()),
+            _ => is_slow.then(|| format!("its check has taken more than {SLOW_ROUND:?}")),
         }
     }
 
@@ -229,7 +268,7 @@ impl Owner {
                     // This round began before the call, so it may have read outdated claims.
                     _ if round.number <= begun => {}
                     OwnershipStatus::Failed(reason) | OwnershipStatus::Refused(reason) => return Err(reason),
-                    OwnershipStatus::Owns(ownership) if ownership.knows_clones() => return Ok(ownership),
+                    OwnershipStatus::Owns(it) if it.clones != CloneStatus::Unknown => return Ok(it),
                     OwnershipStatus::Owns(_)
                     | OwnershipStatus::CatalogNotReady
                     | OwnershipStatus::AwaitingHeartbeat => {}

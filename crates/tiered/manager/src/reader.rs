@@ -37,7 +37,7 @@ use std::{
 };
 
 use ottla_bucket::{Bucket, BufferPool};
-use ottla_config::RemoteConfig;
+use ottla_config::{RemoteConfig, restored};
 use ottla_replica_manager::{
     RemoteLogs, RemoteRead, RemoteRecords, Replica, ReplicaManager, TimestampAndOffset,
 };
@@ -53,10 +53,7 @@ use self::{
     caches::{CachePoll, Caches, latest_epoch},
     problems::{ProblemKey, Problems},
 };
-use crate::{
-    counts::TieringMetrics, metadata::RemoteMetadataLog, owner::Owner, quota::Quota,
-    shared::offloads::Offloads,
-};
+use crate::{counts::TieringMetrics, metadata::RemoteMetadataLog, quota::Quota, shared::offloads::Offloads};
 
 /// Approximate size of a chunk in bytes, which is the smallest download. A chunk ends with a whole batch.
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -86,7 +83,6 @@ pub(crate) struct Reader {
     bucket: Arc<Bucket>,
     metadata: Arc<RemoteMetadataLog>,
     offloads: Arc<Offloads>,
-    owner: Arc<Owner>,
     replicas: Arc<ReplicaManager>,
     counts: Arc<TieringMetrics>,
     clock: Arc<dyn Clock>,
@@ -135,7 +131,6 @@ impl Reader {
         bucket: Arc<Bucket>,
         metadata: Arc<RemoteMetadataLog>,
         offloads: Arc<Offloads>,
-        owner: Arc<Owner>,
         replicas: Arc<ReplicaManager>,
         counts: Arc<TieringMetrics>,
         clock: Arc<dyn Clock>,
@@ -147,7 +142,6 @@ impl Reader {
             bucket,
             metadata,
             offloads,
-            owner,
             replicas,
             counts,
             clock,
@@ -261,8 +255,14 @@ impl RemoteLogs for Reader {
         self.metadata.with_segments(replica.id(), verified).unwrap_or(log.local_start)
     }
 
+    fn has_records(&self, replica: &Replica, log_start: Offset) -> bool {
+        let has_records = |all: &PartitionSegments| all.ending_after(log_start).next().is_some();
+        self.metadata.with_segments(replica.id(), has_records).unwrap_or(true)
+    }
+
     fn is_retention_paused_after_restore(&self) -> bool {
-        self.owner.may_be_newly_restored(self.replicas.config().remote.delete_grace_ms)
+        let grace_ms = self.replicas.config().remote.delete_grace_ms;
+        restored::is_recent(self.replicas.image().configs.broker_default(), grace_ms, self.clock.earliest())
     }
 
     fn read(

@@ -1,6 +1,5 @@
-//! Compares logs and the catalog with the bucket, and repairs them (docs/adr/0041).
+//! Compares logs and the catalog with the bucket, and repairs them (docs/adr/0041 and 0090).
 
-pub(crate) mod compacted;
 pub(crate) mod pending_leader;
 mod resume;
 pub(crate) mod scrub;

@@ -2,10 +2,9 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
 use futures::{StreamExt as _, future::BoxFuture, stream};
 use ottla_bucket::{Bucket, BucketError};
-pub use ottla_tiered_core::scan::{MARKER, RecoveredLog, Scan, SegmentObjects};
+pub use ottla_tiered_core::scan::{RecoveredLog, Scan, SegmentObjects};
 use ottla_tiered_core::{
     FormatError, RemoteSegment,
     indexes::Indexes,
@@ -18,8 +17,7 @@ use ottla_types::{Offset, TopicId, TopicPartitionId};
 
 /// Number of manifests of one partition that are read at a time. Further reads wait.
 const PARALLEL_READS: usize = 16;
-/// Number of attempts for each request. If the last one fails, the whole scan fails and its other reads are
-/// wasted.
+/// Number of attempts for each listing, because the client does not retry one whose response breaks off.
 const ATTEMPTS: usize = 3;
 
 type BucketFuture<'a, T> = BoxFuture<'a, Result<T, BucketError>>;
@@ -77,7 +75,7 @@ pub fn read<'a>(
             let objects = &chosen[at];
             // Skip a segment whose manifest was not in the listing.
             objects.manifest?;
-            Some((objects, get(bucket, &objects.names().manifest, MAX_MANIFEST_BYTES).await))
+            Some((objects, bucket.get(&objects.names().manifest, MAX_MANIFEST_BYTES).await))
         };
         let mut reads = stream::iter(0..chosen.len()).map(get_manifest).buffered(PARALLEL_READS);
         let mut scan = Scan::default();
@@ -150,9 +148,9 @@ pub(crate) async fn indexes(
         Ok(names) => names,
         Err(why) => return Ok(Err(why)),
     };
-    let json = get(bucket, &names.manifest, MAX_MANIFEST_BYTES).await?;
+    let json = bucket.get(&names.manifest, MAX_MANIFEST_BYTES).await?;
     Manifest::check_format(&names.manifest, &json).map_err(BucketError::Unusable)?;
-    let object = get(bucket, &names.indexes, MAX_INDEXES_BYTES).await?;
+    let object = bucket.get(&names.indexes, MAX_INDEXES_BYTES).await?;
     // No batches are read here, so the segment need not be split into chunks.
     let chunk_bytes = u64::from(u32::MAX);
     let decoded = Manifest::decode(&json)
@@ -160,16 +158,11 @@ pub(crate) async fn indexes(
     Ok(decoded.map_err(|why| FormatError(format!("{} is corrupt: {why}", names.indexes))))
 }
 
-async fn get(bucket: &Bucket, name: &str, max_bytes: u64) -> Result<Bytes, BucketError> {
-    with_retries(&|| bucket.get(name, max_bytes)).await
-}
-
-/// Makes up to [`ATTEMPTS`] attempts at a request. A missing object is not retried.
+/// Makes up to [`ATTEMPTS`] attempts at a listing.
 async fn with_retries<'a, T>(request: &(dyn Fn() -> BucketFuture<'a, T> + Sync)) -> Result<T, BucketError> {
     for _ in 1..ATTEMPTS {
-        match request().await {
-            Err(error) if !error.is_missing() => {}
-            result => return result,
+        if let Ok(listed) = request().await {
+            return Ok(listed);
         }
     }
     request().await

@@ -9,7 +9,7 @@ pub(crate) mod offloads;
 mod scrubs;
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
 };
 
@@ -22,7 +22,7 @@ use ottla_tiered_core::{
     LocalLog, RemoteSegment, SegmentId,
     sweep::{DeletionMarkers, GracePeriod},
 };
-use ottla_types::{Backoff, Clock, LeaderEpoch, Millis, TopicPartitionId};
+use ottla_types::{Backoff, Clock, LeaderEpoch, Millis, Offset, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -32,7 +32,7 @@ pub(crate) use self::{
     measured::PartitionMeasurement,
 };
 use self::{offloads::Offloads, scrubs::Scrubs};
-use crate::{TieringMetrics, metadata::RemoteMetadataLog, owner::Owner, probe::Probe, quota::Quota};
+use crate::{TieringMetrics, metadata::RemoteMetadataLog, owner::Owner, quota::Quota};
 
 /// The components and state that the driver and its jobs share.
 pub(crate) struct JobContext {
@@ -48,7 +48,6 @@ pub(crate) struct JobContext {
     pub(crate) request_timeout_ms: i64,
     pub(crate) random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
     pub(crate) copy_quota: Quota,
-    pub(crate) probe: Probe,
     pub(crate) descriptions: Descriptions,
     /// The latest measurements of the tiered partitions that this broker leads.
     pub(crate) progress: Mutex<HashMap<TopicPartitionId, PartitionMeasurement>>,
@@ -56,6 +55,10 @@ pub(crate) struct JobContext {
     pub(crate) markers: Mutex<HashMap<TopicPartitionId, DeletionMarkers>>,
     /// The abandoned uploads whose objects are known to be complete. Lock order: after the catalog.
     pub(crate) intact_uploads: Mutex<HashSet<SegmentId>>,
+    /// The log starts that this broker has stored in the bucket as the leader. Lock order: after the catalog.
+    pub(crate) stored_starts: Mutex<HashMap<TopicPartitionId, Offset>>,
+    /// The pending leaders whose last check has failed, with the message that was logged.
+    pub(crate) blocked_leaders: Mutex<BTreeMap<TopicPartition, String>>,
     pub(crate) scrubs: Scrubs,
     pub(crate) stop: watch::Sender<bool>,
 }

@@ -2,14 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_config::{
-    JvmProperties, SaslCredentials, SecurityProtocol, TokenSource, client_tls_config, java_trim,
-};
-use ottla_net::{
-    Tls,
-    peer::{PeerSecurity, SaslAuthenticator},
-};
-use ottla_sasl_providers::SystemCredentials;
+use ottla_config::{ClientSecurity, JvmProperties};
+use ottla_net::peer::PeerSecurity;
+use ottla_sasl_providers::{MskSigner, client_security};
 use ottla_types::SystemClock;
 
 use super::settings::{Settings, config};
@@ -25,54 +20,17 @@ impl Settings {
     /// # Errors
     /// The setting or the file that cannot be used.
     pub(super) fn security(&self) -> Result<PeerSecurity> {
-        let java = JAVA.get_or_init(JvmProperties::default);
-        let name = self.get("security.protocol").unwrap_or("PLAINTEXT");
-        let protocol = SecurityProtocol::parse(name).ok_or_else(|| {
-            config(format!(
-                "Invalid value {name} for configuration security.protocol: String must be one of (case insensitive): \
-                 PLAINTEXT, SASL_PLAINTEXT, SASL_SSL, SSL"
-            ))
-        })?;
-        let tls = match protocol {
-            SecurityProtocol::Ssl | SecurityProtocol::SaslSsl => {
-                let unusable = |error: ottla_net::TlsError| Exception::kafka(error.problem());
-                Some(
-                    // `false`: a tool only opens connections, and accepts none.
-                    Tls::new("client", java.apply(client_tls_config(&|key| self.get(key))), false)
-                        .map_err(unusable)?,
-                )
-            }
-            _ => None,
-        };
-        let auth = match protocol.sasl() {
-            true => {
-                let credentials = SystemCredentials::new(Arc::new(SystemClock::new()));
-                Some(SaslAuthenticator::new(Arc::new(self.auth(java)?), credentials, random()))
-            }
-            false => None,
-        };
-        Ok(PeerSecurity::new(tls, auth))
-    }
-
-    /// Returns the SASL credentials. Java's properties also apply to the TLS connection to a token provider.
-    fn auth(&self, java: &JvmProperties) -> Result<SaslCredentials> {
-        let mut auth = SaslCredentials::of_client(&|key| self.text(key)).map_err(config)?;
-        if let SaslCredentials::Bearer(bearer) = &mut auth
-            && let TokenSource::Provider(provider) = &mut bearer.source
-        {
-            provider.tls = java.apply(provider.tls.clone());
-        }
-        Ok(auth)
-    }
-
-    /// Returns a value, or `None` if it is empty.
-    fn text(&self, key: &str) -> Option<String> {
-        self.get(key).map(java_trim).filter(|text| !text.is_empty()).map(str::to_owned)
+        let settings = ClientSecurity::read(&|key| self.get(key)).map_err(config)?;
+        let settings = settings.with_java(JAVA.get_or_init(JvmProperties::default));
+        let msk = MskSigner { identity: ottla_bucket::aws_identity, allowed_domains: None };
+        client_security(settings, msk, Arc::new(SystemClock::new()), random()).map_err(Exception::kafka)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ottla_config::{SaslCredentials, TokenSource};
+
     use super::*;
 
     fn error(pairs: &[&str]) -> Option<String> {
@@ -86,13 +44,15 @@ mod tests {
         let oauth = "org.apache.kafka.common.security.oauthbearer.OAuthBearer";
         let mut settings = Settings::default();
         settings.set_all(&[
+            "security.protocol=SASL_PLAINTEXT",
             "sasl.mechanism=OAUTHBEARER",
             "sasl.oauthbearer.token.endpoint.url=https://login/token",
             &format!("sasl.jaas.config={oauth}LoginModule required clientId=a clientSecret=b;"),
             &format!("sasl.login.callback.handler.class={oauth}LoginCallbackHandler"),
         ]);
         let java = JvmProperties::read(&[("KAFKA_OPTS".into(), "-Djavax.net.ssl.trustStore=/java".into())]);
-        let Ok(SaslCredentials::Bearer(auth)) = settings.auth(&java) else { panic!("no token") };
+        let security = ClientSecurity::read(&|key| settings.get(key)).expect("valid").with_java(&java);
+        let Some(SaslCredentials::Bearer(auth)) = security.auth else { panic!("no token") };
         let TokenSource::Provider(provider) = auth.source else { panic!("no provider") };
         assert_eq!(provider.tls.trust_store.location.as_deref(), Some("/java"));
     }

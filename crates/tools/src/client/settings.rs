@@ -37,11 +37,15 @@ impl Settings {
     /// # Errors
     /// The file cannot be read, or has a malformed `\u` escape.
     pub(crate) fn load(file: Option<&str>) -> Result<Self> {
-        let Some(file) = file else { return Ok(Self::default()) };
-        let bytes = std::fs::read(file).map_err(|error| Exception::unreadable(file, &error))?;
-        let parsed = properties::parse(&properties::decode(&bytes))
-            .map_err(|error| Exception::illegal_argument(format!("{file}, {error}")))?;
+        let parsed = file.map(Self::properties).transpose()?.unwrap_or_default();
         Ok(Self(parsed.into_iter().map(|property| (property.key, property.value)).collect_tree()))
+    }
+
+    /// Like [`load`](Self::load), but returns each property with its line.
+    pub(crate) fn properties(file: &str) -> Result<Vec<properties::Property>> {
+        let bytes = std::fs::read(file).map_err(|error| Exception::unreadable(file, &error))?;
+        properties::parse(&properties::decode(&bytes))
+            .map_err(|error| Exception::illegal_argument(format!("{file}, {error}")))
     }
 
     /// Sets a value, in place of the one in the file.

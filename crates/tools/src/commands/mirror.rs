@@ -12,8 +12,8 @@ use ottla_diagnosis::text::quoted;
 use ottla_mirror_state::MirrorChange;
 use regex::{Captures, Regex};
 
-use super::{Connection, Output, UNHEALTHY, output::unknown};
-use crate::mirrors::MirrorCommand;
+use super::{Connection, FAILED, Output, UNHEALTHY, output::unknown};
+use crate::mirrors::{MirrorCommand, PrintedRefusal};
 pub(super) use args::Command;
 
 pub(super) const EXAMPLES: &str = "\
@@ -35,9 +35,12 @@ pub(super) async fn run(command: &Command, connection: &Connection, output: &mut
         console: &mut output.console,
         reword: &|text, mirror| reword(text, mirror, &output.connection_arguments),
         ask: ask.as_ref().map(|ask| ask as _),
+        accepted: command.accepted(),
+        comparison: None,
     };
     match Box::pin(perform(command, &mut mirror)).await {
         Ok(is_healthy) => Ok(if is_healthy { 0 } else { UNHEALTHY }),
+        Err(error) if error.is::<PrintedRefusal>() => Ok(FAILED),
         Err(error) if error.to_string().contains("there is no mirror") => {
             mirror.name.clear();
             let mirrors = mirror.describe_all().await.unwrap_or_default();
@@ -67,8 +70,8 @@ async fn perform(command: &Command, mirror: &mut MirrorCommand<'_>) -> Result<bo
         Command::Pause(_) => mirror.set_state("Paused", MirrorChange::Pause).await?,
         Command::Resume(_) => mirror.set_state("Resumed", MirrorChange::Resume).await?,
         Command::Cutover { emergency, timeout, .. } => mirror.stop(!emergency, *timeout).await?,
-        Command::Start { .. } => mirror.start().await?,
-        Command::Recover { truncate, skip, .. } => mirror.recover(*truncate, *skip).await?,
+        Command::Start { timeout, .. } => mirror.start(*timeout).await?,
+        Command::Recover { timeout, .. } => mirror.recover(*timeout).await?,
         Command::Delete { .. } => mirror.delete().await?,
     };
     mirror.print_result_as_json().await?;
@@ -80,7 +83,7 @@ async fn perform(command: &Command, mirror: &mut MirrorCommand<'_>) -> Result<bo
 fn reword(text: &str, mirror: &str, connection: &str) -> String {
     static ACTION: LazyLock<Regex> = LazyLock::new(|| {
         let actions = "list|create|alter|describe|resume|start|recover|stop(?: --drain| without --drain)?";
-        Regex::new(&format!(r" --({actions})\b((?: --(?:watch|truncate|skip))?)( first)?")).expect("valid")
+        Regex::new(&format!(r" --({actions})\b((?: --watch)?)( first)?")).expect("valid")
     });
     let name = if mirror.is_empty() { "NAME".to_owned() } else { quoted(mirror) };
     let command = |found: &Captures<'_>| {
@@ -110,8 +113,8 @@ mod tests {
             ("with --stop --drain.", "with `ottla mirror -b h cutover m`."),
             ("use --stop without --drain.", "use `ottla mirror -b h cutover m --emergency`."),
             (
-                "with --stop, or with --recover --skip",
-                "with `ottla mirror -b h cutover m --emergency`, or with `ottla mirror -b h recover m --skip`",
+                "with --stop, or with --recover",
+                "with `ottla mirror -b h cutover m --emergency`, or with `ottla mirror -b h recover m`",
             ),
             ("topic a--stop", "topic a--stop"),
         ] {

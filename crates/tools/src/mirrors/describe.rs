@@ -10,11 +10,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Result;
-use ottla_mirror_core::{PartitionRow, Status};
+use ottla_mirror_core::{PartitionRow, Status, compare::Comparison};
 use ottla_types::FirstFew;
 use serde_json::{Value, json};
 
-use super::{MirrorCommand, meter::ProgressMeter};
+use super::{MirrorCommand, comparison, meter::ProgressMeter};
 use crate::table::{Table, Width};
 
 /// Maximum lag in milliseconds at which a mirrored partition counts as caught up with a busy source.
@@ -106,10 +106,14 @@ impl MirrorCommand<'_> {
         for (reason, partitions) in &causes {
             self.print_line(format_args!("{partitions}: {}", (self.reword)(reason, &mirror.name)));
         }
-        for note in mirror.notes.iter().filter(|note| !causes.contains_key(&note.text)) {
+        for note in mirror.notes.iter().filter(|note| note.kind.is_none() && !causes.contains_key(&note.text))
+        {
             let text = (self.reword)(&note.text, &mirror.name);
             self.print_line(format_args!("{}: {text}", if note.is_error { "error" } else { "note" }));
         }
+        let mut comparison = Comparison::default();
+        comparison.add_notes(mirror.notes.iter().filter(|note| note.kind.is_some()));
+        self.print_comparison(&comparison);
         is_healthy(mirror)
     }
 
@@ -134,8 +138,11 @@ impl MirrorCommand<'_> {
                 "notes": texts(false),
             })
         });
-        let mirrors = Value::from_iter(mirrors);
-        self.console.line(format_args!("{:#}", json!({ "mirrors": mirrors })));
+        let mut result = json!({ "mirrors": Value::from_iter(mirrors) });
+        if let Some(comparison) = &self.comparison {
+            result["comparison"] = comparison::to_json(comparison);
+        }
+        self.console.line(format_args!("{result:#}"));
     }
 }
 

@@ -44,7 +44,7 @@ impl ProgressMeter {
     pub(super) fn show(&mut self, mirrors: &[Status], reason: &str) {
         let now = self.now();
         let mirrored =
-            mirrors.iter().flat_map(Status::partitions).filter(|(_, state, ..)| state.precedes_cutover());
+            mirrors.iter().flat_map(Status::partitions).filter(|(_, state, ..)| state.follows_source());
         let lag = mirrored.filter_map(|(.., partition)| partition?.lag).fold(0, i64::saturating_add);
         self.peak = self.peak.max((lag, now));
         let (peak, since) = self.peak;

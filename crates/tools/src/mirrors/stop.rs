@@ -5,197 +5,264 @@
 //! *mirror topics* of this cluster. The cutover ends the copying and makes these topics writable:
 //!
 //! 1. A *planned* cutover (`--drain`) first waits until all records and group offsets have been copied and
-//!    the source is idle. An *emergency* cutover skips this step, so it works even if the source is lost.
-//! 2. The tool asks the controller to move the topics to the state `Stopping`. A planned cutover also passes
-//!    the end offsets that the partitions had reached in step 1.
-//! 3. The brokers do the rest, even if the tool exits: they abort the transactions that the source has left
-//!    open, and move the topics to `Stopped`, in which they are writable. The tool only polls for that state.
-//! 4. If a partition has lost records since step 1 and no longer reaches its end offset, the brokers cancel
-//!    the cutover of its topic and mirror it again. The tool then starts again at step 1.
-//! 5. The tool prints which records are or may be missing in this cluster.
+//!    the source is idle. It refuses if the clusters differ in a way that waiting cannot end. An *emergency*
+//!    cutover skips this step, so it works even if the source is lost.
+//! 2. The controller moves the topics to the state `Stopped`. Each leader then aborts the transactions that
+//!    the source has left open, and accepts writes.
+//! 3. The tool prints what is or may be missing in this cluster.
 
 use anyhow::{Result, bail};
 use ottla_mirror_core::{
     Action, GroupState, PartitionStatus, Status,
+    compare::{Comparison, DifferenceKind},
     drain::{Drain, DrainRound},
 };
 use ottla_mirror_state::MirrorChange;
-use ottla_types::{FirstFew, Millis, MirrorState};
+use ottla_types::FirstFew;
 use tokio::time::sleep;
 
 use super::{MirrorCommand, POLL, meter::ProgressMeter};
 use crate::commands::{count, few};
 
-/// Milliseconds that the brokers get to learn that a cutover has begun. Until then, a topic that is reported
-/// as `Mirroring` or `Paused` may only reflect stale metadata. After that, such a report means that the
-/// cutover was canceled and must be retried.
-const PROPAGATION_MS: i64 = 3_000;
-const IF_LOST: &str = "Hint: If the source is lost, use --stop without --drain.";
+/// Milliseconds for which the tool waits for one more partition to become writable.
+const WRITABLE_MS: i64 = 10_000;
+/// Milliseconds for which an emergency cutover waits for the source's ACLs, after the topics are writable.
+const EMERGENCY_MS: u64 = 3_000;
+const IF_LOST: &str = "\nHint: If the source is lost, use --stop without --drain.";
+const IF_INEXACT: &str = "The cutover is not exact. If nothing has been written to these topics here, stop \
+    the source's producers, copy the rest with --start, and cut over again. Otherwise, send the missing \
+    records again.";
 
 impl MirrorCommand<'_> {
-    /// Performs the cutover. Returns false if a planned cutover has left records behind.
+    /// Performs the cutover. Returns false if a topic is not writable yet, or if a planned cutover has left
+    /// records behind.
     pub(crate) async fn stop(&mut self, is_planned: bool, timeout_s: u32) -> Result<bool> {
-        let mut status = self.describe_selected().await?;
-        if !self.confirm(preview(&status, is_planned), "Cut over?")? {
+        if !self.confirm(preview(&self.describe_selected().await?, is_planned), "Cut over?")? {
             return Ok(true);
         }
-        let mut meter = ProgressMeter::new();
-        let deadline = meter.now().plus(i64::from(timeout_s) * 1000);
+        let timeout_ms = i64::from(timeout_s) * 1000;
         // Resuming an empty list of topics changes nothing, but reveals a missing permission before the long
         // wait.
         self.alter(MirrorChange::Resume(Vec::new())).await?;
-        // Repeat until every topic has stopped, because the mirror keeps adding new topics of the source
-        // until then, and because the brokers can cancel a cutover.
-        loop {
-            if is_planned {
-                status = Box::pin(self.drain(&mut meter, deadline)).await?;
-                self.alter_mirror_topics(&status, &|names| status.stop_at_ends(names)).await?;
-            } else {
-                self.alter_mirror_topics(&status, &MirrorChange::Stop).await?;
-            }
-            // A `Local` group reads or has committed in this cluster, so the mirror does not overwrite its
-            // offsets with those of the source.
-            for local in status.groups.iter().filter(|it| it.state == GroupState::Local) {
-                self.print_line(format!(
-                    "Group {:?} keeps the offsets in {} that it has in this cluster.",
-                    local.group, local.topic
-                ));
-            }
-            let after = self.wait_until_writable(&status, &mut meter, deadline).await?;
-            if let Some(name) = status.topics.keys().find(|name| !after.topics.contains_key(*name)) {
-                bail!("the topic {name} was deleted here during its cutover. See --describe for the others");
-            }
-            status = after;
-            if !status.topics.values().any(|topic| topic.state().precedes_cutover()) {
-                break;
-            }
-        }
-        drop(meter);
-        self.print_line(format!(
-            "Cut over {}. Clients can write to this cluster now.",
-            count(status.topics.len(), "topic")
-        ));
+        let before = if is_planned {
+            Box::pin(self.drain(timeout_ms)).await?
+        } else {
+            self.describe_selected().await?
+        };
+        self.alter_mirror_topics(&before, &MirrorChange::Stop).await?;
+        let mut after = self.wait_until_writable(&before, timeout_ms.min(WRITABLE_MS)).await?;
+        let is_writable = self.print_writable(&before, &after);
         if is_planned {
             // The mirror cannot block writes at the source, so check for records that arrived there after the
             // drain.
-            status = self.query(Action::CompareEndOffsets).await.unwrap_or(status);
+            match self.query(Action::CompareEndOffsets).await {
+                Ok(compared) => after = compared,
+                Err(error) => {
+                    self.print_line(format!("note: later writes at the source are unknown: {error}"))
+                }
+            }
         }
-        let is_lossless = self.print_losses(&status, is_planned);
-        Ok(is_lossless || !is_planned)
+        let is_lossless = self.print_losses(&before, &after);
+        if !is_planned {
+            Box::pin(self.print_risks(&before, &after)).await;
+        } else if !is_lossless {
+            self.print_line(IF_INEXACT);
+        }
+        Ok(is_writable && (is_lossless || !is_planned))
     }
 
-    /// Polls the brokers until the mirror has copied everything and the source is idle. Returns the status of
-    /// the drained topics, including their end offsets.
-    async fn drain(&self, meter: &mut ProgressMeter, deadline: Millis) -> Result<Status> {
-        let mut drain = Drain::default();
+    /// Polls the brokers until the mirror has copied everything and the source is idle, and prints the
+    /// comparison of both clusters. Returns the status of the drained topics.
+    async fn drain(&mut self, timeout_ms: i64) -> Result<Status> {
+        let mut meter = ProgressMeter::new();
+        let deadline = meter.now().plus(timeout_ms);
+        let mut drain = Drain::new(self.accepted.contains(&DifferenceKind::Groups));
         loop {
             let began = meter.now();
-            let (logs, drained) = match self.run_drain_round().await {
-                Ok(round) => {
-                    let drained = drain.evaluate(&round, began, meter.now());
-                    (Status { groups: round.offsets.groups, ..round.logs }, drained)
-                }
-                Err(error) => (Status::default(), Err(error.to_string())),
+            let (logs, reasons) = match self.run_drain_round().await {
+                Ok((round, comparison)) => match drain.evaluate(&round, began, meter.now()) {
+                    Err(reasons) if comparison.refused(&self.accepted).is_empty() => (round.logs, reasons),
+                    _ => {
+                        drop(meter);
+                        return self.conclude(comparison).map(|()| round.logs);
+                    }
+                },
+                Err(error) => (Status::default(), error.to_string()),
             };
-            let Err(reason) = drained else { return Ok(logs) };
             if meter.now() >= deadline {
-                bail!("timed out, and the topics are still mirror topics: {reason}\n{IF_LOST}");
+                let is_down = self.query(Action::Describe).await.is_ok_and(|it| it.is_source_down);
+                let hint = if is_down { IF_LOST } else { "" };
+                bail!("timed out, and the topics are still mirror topics:\n  {reasons}{hint}");
             }
-            meter.show(&[logs], &(self.reword)(&reason, &self.name));
+            meter.show(&[logs], &(self.reword)(&reasons.replace("\n ", "."), &self.name));
             sleep(2 * POLL).await;
         }
     }
 
     /// Runs one round of polling: makes the brokers copy topics and group offsets, and then compare their end
     /// offsets with the source. [`Drain`] decides from successive rounds whether the source is idle.
-    async fn run_drain_round(&self) -> Result<DrainRound> {
+    async fn run_drain_round(&self) -> Result<(DrainRound, Comparison)> {
         let topics = self.query(Action::CopyTopics).await?;
         // Fail early, because each further query would also wait for the unreachable source.
         if let Some(note) = topics.notes.iter().find(|note| note.is_error && note.topic.is_none()) {
             bail!("{}", note.text);
         }
-        Ok(DrainRound {
-            topics,
-            offsets: self.query(Action::CopyOffsets).await?,
-            logs: self.query(Action::CompareEndOffsets).await?,
-        })
+        let (mut comparison, access) = self.query_access(u64::MAX).await?;
+        let offsets = self.query(Action::CopyOffsets).await?;
+        let round = DrainRound { topics, offsets, logs: self.query(Action::CompareEndOffsets).await? };
+        comparison.add_round(&round, self.topics.is_none());
+        comparison.add_access(&access, &round.logs, &round.offsets.groups, self.topics.is_none());
+        Ok((round, comparison))
     }
 
-    /// Waits until the topics of `stopped` are writable, or until one of them is a mirror topic again because
-    /// its cutover was canceled. Returns the status at that point.
-    async fn wait_until_writable(
-        &self,
-        stopped: &Status,
-        meter: &mut ProgressMeter,
-        deadline: Millis,
-    ) -> Result<Status> {
-        let propagated_at = meter.now().plus(PROPAGATION_MS);
+    /// Waits until the topics of `stopped` are writable, or until none of their partitions has become
+    /// writable for `patience_ms`. Returns the status at that point.
+    async fn wait_until_writable(&self, stopped: &Status, patience_ms: i64) -> Result<Status> {
+        let mut meter = ProgressMeter::new();
+        let mut fewest = (usize::MAX, meter.now());
         loop {
             sleep(POLL).await;
-            let reason = match self.query(Action::Describe).await {
-                Ok(status) => {
-                    let waiting = status.topics.iter().filter(|(name, topic)| {
-                        topic.state() != MirrorState::Stopped && stopped.topics.contains_key(*name)
-                    });
-                    let is_canceled = (propagated_at..deadline).contains(&meter.now())
-                        && waiting.clone().any(|(_, topic)| topic.state().follows_source());
-                    if waiting.clone().next().is_none() || is_canceled {
-                        return Ok(status);
-                    }
-                    let waiting = few(waiting.map(|(name, _)| name));
-                    format!(
-                        "all leaders, min.insync.replicas and all group coordinators are needed for {waiting}"
-                    )
-                }
-                Err(error) => error.to_string(),
-            };
-            if meter.now() >= deadline {
-                bail!("timed out, but the brokers continue the cutover: {reason}");
+            let status = self.query(Action::Describe).await;
+            let waiting = unwritable(stopped, status.as_ref().unwrap_or(&Status::default()));
+            fewest = fewest.min((waiting.count(), meter.now()));
+            if let Ok(status) = &status
+                && let Some(name) = stopped.topics.keys().find(|name| !status.topics.contains_key(*name))
+            {
+                bail!("the topic {name} was deleted here during its cutover. See --describe for the others");
             }
-            meter.show(&[], &reason);
+            match status {
+                _ if waiting.count() > 0 && meter.now().since(fewest.1) < patience_ms => {}
+                Ok(status) => return Ok(status),
+                Err(error) => {
+                    bail!("the topics are cut over, but their state is unknown: {error}. See --describe")
+                }
+            }
+            meter.show(&[], &format!("the topics are cut over, but {waiting} cannot take writes yet"));
         }
     }
 
-    /// Prints what may be lost. Returns true if no loss is known.
-    fn print_losses(&mut self, status: &Status, is_planned: bool) -> bool {
-        let mut is_lossless = true;
-        let mut unknown_loss = FirstFew::default();
-        let mut oldest_ms = None;
-        for (topic, _, index, partition) in status.partitions() {
-            let partition = partition.cloned().unwrap_or_default();
-            oldest_ms = oldest_ms.max(partition.source_age_ms);
-            if partition.source_offset.is_none() {
-                unknown_loss.push(format_args!("{topic}-{index}"));
+    /// Prints which topics accept writes. Returns true if all do.
+    fn print_writable(&mut self, before: &Status, after: &Status) -> bool {
+        let waiting = unwritable(before, after);
+        let topics = count(before.topics.len(), "topic");
+        self.print_line(match waiting.count() {
+            0 => format!("Cut over {topics}. Clients can write to this cluster now."),
+            _ => format!(
+                "Cut over {topics}, but {waiting} cannot take writes until they have a leader. See \
+                --describe."
+            ),
+        });
+        let mut is_complete = waiting.count() == 0;
+        for (name, topic) in &after.topics {
+            if !before.topics.contains_key(name) {
+                is_complete = false;
+                self.print_line(format!(
+                    "{name}: it has just appeared, and is still mirrored. Repeat the command."
+                ));
+            } else if topic.is_excluded {
+                self.print_line(format!(
+                    "{name}: it is excluded, so it was not compared, and may be incomplete."
+                ));
             }
+        }
+        is_complete
+    }
+
+    /// Prints the known differences between the logs of both clusters. Returns true if there are none.
+    fn print_losses(&mut self, before: &Status, after: &Status) -> bool {
+        let mut is_lossless = true;
+        for (topic, _, index, partition) in
+            after.partitions().filter(|(_, state, ..)| !state.follows_source())
+        {
+            let Some(mut partition) = partition.cloned() else { continue };
+            // A new leader may have lost records, and may not have reached the source.
+            let earlier = before.partition(topic, index).and_then(|it| it.source_offset);
+            partition.source_offset = partition.source_offset.max(earlier);
+            // These transactions had already ended at the source, where compaction removed their markers.
+            let stable = before.partition(topic, index).map_or(0, |it| it.stable_offset);
+            partition.aborted.retain(|(first, _)| *first >= stable);
             for loss in known_losses(&partition) {
                 is_lossless = false;
                 self.print_line(format!("{topic}-{index}: {loss}."));
             }
         }
-        if !is_planned {
-            if let Some(ms) = oldest_ms {
-                self.print_line(format!(
-                    "Records that the source received in the last {} s may be missing.",
-                    ms / 1000 + 1
-                ));
-            }
-            if unknown_loss.count() > 0 {
-                self.print_line(format!(
-                    "The loss is unknown for {unknown_loss}: the current leaders have not reached the source."
-                ));
-            }
-            self.print_line("Groups continue at their last copied offsets, and may repeat records.");
-        }
         is_lossless
     }
+
+    /// Prints what else an emergency cutover may have lost, and how the clusters differ.
+    async fn print_risks(&mut self, before: &Status, after: &Status) {
+        let mut risks = Comparison::default();
+        risks.add_notes(&before.notes);
+        risks.add_deleted_acls(after);
+        let mut oldest_ms = None;
+        for (topic, index, _) in before.copied_partitions() {
+            let age_ms = after.partition(topic, index).and_then(|it| it.source_age_ms);
+            oldest_ms = oldest_ms.max(age_ms);
+            if age_ms.is_none() {
+                let text = "the loss is unknown, because no current leader has reached the source";
+                risks.add(None, text, Some(format!("{topic}-{index}")));
+            }
+        }
+        if let Some(ms) = oldest_ms {
+            self.print_line(format!(
+                "Records that the source received in the last {} s may be missing, and so may its newest \
+                 topics and partitions.",
+                ms / 1000 + 1
+            ));
+        }
+        let age = before
+            .offsets_age_ms()
+            .map_or("of unknown age".into(), |ms| format!("up to {} s old", ms / 1000 + 1));
+        self.print_line(format!(
+            "Groups continue at offsets that are {age}, and repeat their work since then. A group that the \
+             mirror has not seen yet has no offsets, and follows auto.offset.reset."
+        ));
+        for group in &before.groups {
+            let text = match group.state {
+                _ if group.is_before_log_start => {
+                    "these groups may skip records, which are already deleted here"
+                }
+                GroupState::Local => "these groups keep the offsets that they have committed in this cluster",
+                _ => continue,
+            };
+            risks.add(None, text, Some(format!("{} in {}", group.group, group.topic)));
+        }
+        for topic in &before.incomplete_topics {
+            let text = "these topics lack records that the offsets assume, so the groups that write to them \
+                may skip work";
+            risks.add(None, text, Some(topic.clone()));
+        }
+        let access = if before.is_source_down { None } else { self.query_access(EMERGENCY_MS).await.ok() };
+        match access {
+            Some((notes, access)) => {
+                risks.differences.extend(notes.differences);
+                risks.add_access(&access, before, &before.groups, self.topics.is_none());
+            }
+            None => risks.add(None, "not compared: ACLs and users, because the source does not answer", None),
+        }
+        self.print_comparison(&risks);
+        self.comparison = Some(risks);
+    }
+}
+
+/// Returns the partitions of the topics of `stopped` that do not accept writes according to `status`.
+fn unwritable(stopped: &Status, status: &Status) -> FirstFew {
+    let mut waiting = FirstFew::default();
+    for (topic, _, index, _) in stopped.partitions() {
+        let is_stopped = status.topics.get(topic).is_some_and(|it| !it.state().follows_source());
+        if !(is_stopped && status.partition(topic, index).is_some_and(|it| it.is_writable)) {
+            waiting.push(format_args!("{topic}-{index}"));
+        }
+    }
+    waiting
 }
 
 /// Describes what a cutover would do to the topics of `status`.
 fn preview(status: &Status, is_planned: bool) -> [String; 2] {
-    let topics = status.topics.iter().filter(|(_, it)| it.state().precedes_cutover());
+    let topics = status.topics.iter().filter(|(_, it)| it.state().follows_source());
     let names = few(topics.clone().map(|(name, _)| name));
-    let mirrored = status.partitions().filter(|(_, state, ..)| state.precedes_cutover());
-    let lag = mirrored.filter_map(|(.., partition)| partition?.lag).fold(0, i64::saturating_add);
+    let lag =
+        status.copied_partitions().filter_map(|(.., partition)| partition?.lag).fold(0, i64::saturating_add);
     let records = count(lag.max(0), "record");
     let consequence = match is_planned {
         true => format!("It first copies at least {records}, and waits until the source is idle."),
@@ -217,8 +284,8 @@ fn known_losses(partition: &PartitionStatus) -> Vec<String> {
     }
     for (first, producer) in &partition.aborted {
         losses.push(format!(
-            "aborted the transaction of producer {producer} from offset {first} on. Other partitions may have \
-             its commit"
+            "aborted the transaction of producer {producer} from offset {first} on. Other partitions may \
+             have its commit"
         ));
     }
     losses

@@ -52,6 +52,8 @@ pub struct SoftState {
     pub(crate) mutations: MutationQuotas,
     /// Ids of delegation tokens, by the index key of their HMAC. Built at the first lookup.
     pub(crate) tokens: Option<BTreeMap<Vec<u8>, String>>,
+    /// The lowest producer id that this controller allocates. Chosen at its first allocation.
+    pub(crate) first_producer_id: Option<i64>,
     /// The audit log's lines about the latest decision.
     pub(crate) audit: Vec<AuditLine>,
 }
@@ -67,6 +69,7 @@ impl SoftState {
             reachability: Reachability::default(),
             mutations: MutationQuotas::default(),
             tokens: None,
+            first_producer_id: None,
             audit: Vec::new(),
         };
         for broker in state.image.alive_brokers() {

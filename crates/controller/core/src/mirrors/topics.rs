@@ -8,22 +8,18 @@
 //! | From | To | Function | Trigger |
 //! |---|---|---|---|
 //! | no topic | `Mirroring` | `create_mirror_topic` | The broker has found a new topic at the source. |
-//! | writable | `Starting` | `start_mirror_topics` | An operator starts a failback. Writes stop. |
-//! | `Starting` | `Mirroring` | `begin_mirroring` | No local transaction is open (the logs are *sealed*). |
-//! | `Starting` | `Stopped` | `stop_mirror_topics` | An operator stops before anything was mirrored. |
-//! | `Mirroring` | `Paused`, and back | `set_mirror_states` | An operator pauses or resumes. |
-//! | `Mirroring`, `Paused` | `Stopping` | `stop_mirror_topics` | An operator begins the cutover. |
-//! | `Stopping` | `Stopped` (writable) | `finish_cutover` | The source's open transactions are aborted. |
-//! | `Stopping` | `Mirroring` | `cancel_cutover` | A planned cutover has lost records. |
+//! | writable | `Mirroring` | `start_mirror_topics` | An operator starts a failback. Writes stop. |
+//! | `Mirroring` | `Paused` | `pause_mirror_topics` | An operator pauses, or excludes the topic. |
+//! | `Paused` | `Mirroring` | `resume_mirror_topics` | An operator resumes. |
+//! | `Mirroring`, `Paused` | `Stopped` (writable) | `stop_mirror_topics` | An operator cuts over. |
 //!
-//! In a *planned* cutover, the operator's tool first waits until the topic is *drained*, which means that all
-//! records of the source have arrived. It stores these end offsets, so that the broker can cancel the cutover
-//! if a leader turns out to have fewer records.
+//! A mirror never truncates a log that differs from the source's. Instead, an operator *sets the topic
+//! aside*, which replaces it with an empty one that is copied anew.
 //!
 //! Mirrored batches keep the source's leader epochs. The partition's own leader epoch is kept [`EPOCH_GAP`]
 //! above them, and is raised whenever mirroring begins or ends. No epoch therefore contains both mirrored and
 //! locally produced batches, and a failback can find where the two clusters' logs diverge by comparing
-//! epochs. The first epoch for local writes is stored as `own_epoch`, which also identifies the cutover.
+//! epochs. The first epoch for local writes is stored as `own_epoch`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,22 +29,24 @@ use ottla_codec::{
         create_partitions_request::CreatePartitionsTopic,
         create_topics_request::{CreatableTopic, CreatableTopicConfig},
     },
-    persisted::metadata::MetadataRecord,
+    persisted::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord},
     text::wire,
 };
 use ottla_config::{
-    mirror::{CUTOVER, TOPIC, TopicMirror},
-    state::StateWrite,
+    mirror::{CUTOVER, REPLACES, TOPIC, TopicMirror},
+    state::{self, StateWrite},
 };
-use ottla_metadata::{ConfigResource, MetadataEntry, Partition, Topic, partition_record};
+use ottla_metadata::{
+    ConfigResource, ConfigValues, MetadataEntry, Partition, ResourceType, Topic, partition_record,
+};
 use ottla_mirror_state::{
-    Consent, EPOCH_GAP, MAX_SOURCE_EPOCH, MirrorTopicSpec,
-    stored::{self, COMPLETE, CONSENTS, DRAINED, MirroredTopic, PARTITIONS_PER_KEY},
+    EPOCH_GAP, MAX_SOURCE_EPOCH, MirrorTopicSpec, Settings, Values,
+    stored::{self, COMPLETE, MirroredTopic},
 };
-use ottla_types::{ApiError, LeaderEpoch, MirrorState, Offset, TopicId, is_protected_topic};
+use ottla_types::{ApiError, LeaderEpoch, MirrorState, TopicId, is_protected_topic};
 
 use super::{MirrorResult, outcome, refusal};
-use crate::{DecisionBuilder, MAX_PARTITIONS_PER_REQUEST, configs, truncate_name};
+use crate::{DecisionBuilder, MAX_PARTITIONS_PER_REQUEST, configs, reassign::without, truncate_name};
 
 /// Returns a leader epoch far above the given leader epoch of the source cluster.
 fn epoch_above_source(source_epoch: LeaderEpoch) -> Result<LeaderEpoch, ApiError> {
@@ -61,14 +59,13 @@ fn highest_epoch(topic: &Topic) -> LeaderEpoch {
     topic.partitions.iter().map(|it| it.leader_epoch).fold(0, i32::max)
 }
 
-/// Returns a leader epoch that is [`EPOCH_GAP`] above all of the topic's current ones.
-fn next_epoch(topic: &Topic) -> LeaderEpoch {
-    highest_epoch(topic).saturating_add(EPOCH_GAP)
+fn not_copied(mirror: &str, topic: &str) -> ApiError {
+    refusal(format!("the mirror {mirror} does not copy {}", truncate_name(topic)))
 }
 
 impl DecisionBuilder<'_, '_> {
-    /// Brings a mirror topic to the state in `spec`: creates it, begins mirroring into it, or updates it.
-    /// New partitions get a leader epoch far above the source's.
+    /// Brings a mirror topic to the state in `spec`: creates or updates it. New partitions get a leader
+    /// epoch far above the source's.
     pub(super) fn sync_mirror_topic(&mut self, mirror: &str, spec: &MirrorTopicSpec) -> MirrorResult {
         let epoch = epoch_above_source(spec.source_epoch)?;
         let id: TopicId =
@@ -78,20 +75,21 @@ impl DecisionBuilder<'_, '_> {
             (None, Some(replicas)) if !is_protected_topic(&spec.name) => {
                 self.create_mirror_topic(mirror, spec, replicas)?
             }
-            (Some(mirrored), _) if mirrored.state == MirrorState::Starting => {
-                return self.begin_mirroring(mirrored, spec, epoch);
-            }
             (Some(mirrored), _)
                 if mirrored.state == MirrorState::Mirroring && !mirrored.is_different_source_topic(id) =>
             {
+                self.change_topic_mirror(&spec.name, |old| TopicMirror {
+                    source_id: old.source_id.or(Some(spec.source_id.clone())),
+                    has_own_retention: spec.has_own_retention,
+                    is_in_doubt: old.is_in_doubt || spec.is_in_doubt,
+                    ..old
+                })?;
+                if mirrored.source_id.is_none() {
+                    self.raise_all_epochs(&mirrored.topic, epoch);
+                }
                 self.update_mirror_topic(&mirrored.topic, spec)?;
             }
-            _ => {
-                return Err(refusal(format!(
-                    "the mirror {mirror} does not copy {}",
-                    truncate_name(&spec.name)
-                )));
-            }
+            _ => return Err(not_copied(mirror, &spec.name)),
         }
         // The partitions that were just created or added have the leader epoch 0, so their records are
         // patched.
@@ -100,38 +98,6 @@ impl DecisionBuilder<'_, '_> {
                 new.leader_epoch = epoch;
             }
         }
-        Ok(())
-    }
-
-    /// Moves a topic from `Starting` to `Mirroring`, and raises its leader epochs to at least `epoch`.
-    fn begin_mirroring(
-        &mut self,
-        mirrored: &MirroredTopic,
-        spec: &MirrorTopicSpec,
-        epoch: LeaderEpoch,
-    ) -> MirrorResult {
-        let topic = &mirrored.topic;
-        // The leaders must have reported that no local transaction is open after the topic last became
-        // read-only. A report from an earlier failback does not count.
-        if spec.sealed_epoch < mirrored.start_epoch {
-            return Err(refusal(format!("{} may still have an open transaction", topic.name)));
-        }
-        let configs = self.image().topic_config(&topic.name).clone();
-        self.write_topic_state(&topic.name, stored::clear_partitions(&configs)?)?;
-        self.write_topic_state(&topic.name, [CUTOVER.write(&configs, None)?])?;
-        // `since` is reset to now, because the last local transactions may have committed consumer offsets
-        // after the topic became read-only, and the source's consumer offsets must replace those too.
-        let since = self.ctx.wall.0;
-        let source_id = Some(spec.source_id.clone());
-        let state = MirrorState::Mirroring;
-        self.change_topic_mirror(&topic.name, |old| TopicMirror {
-            state,
-            since,
-            source_id,
-            own_epoch: None,
-            ..old
-        })?;
-        self.raise_all_epochs(topic, epoch.max(next_epoch(topic)));
         Ok(())
     }
 
@@ -150,6 +116,7 @@ impl DecisionBuilder<'_, '_> {
         let mirrored = TopicMirror {
             since: self.ctx.wall.0,
             source_id: Some(spec.source_id.clone()),
+            has_own_retention: spec.has_own_retention,
             ..TopicMirror::new(mirror, MirrorState::Mirroring)
         };
         self.store_topic_mirror(&spec.name, &mirrored)
@@ -157,7 +124,12 @@ impl DecisionBuilder<'_, '_> {
 
     /// Applies the source's config changes and partition count, and stores the progress of mirroring.
     fn update_mirror_topic(&mut self, topic: &Topic, spec: &MirrorTopicSpec) -> MirrorResult {
-        self.records.extend(configs::alter_topic(self.state, &topic.name, &spec.configs)?);
+        self.records.extend(configs::alter_values(
+            self.state,
+            ResourceType::TOPIC,
+            &topic.name,
+            &spec.configs,
+        )?);
         let reached = spec.complete_at.as_deref().filter(|it| it.len() <= topic.partitions.len());
         let values = stored::complete_values(reached.unwrap_or_default(), self.ctx.wall);
         for (chunk, value) in values.iter().enumerate() {
@@ -173,167 +145,176 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
-    /// Makes existing writable topics read-only, in the state `Starting`, as in a failback.
-    pub(super) fn start_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
+    /// Turns existing writable topics into mirror topics, as in a failback. Their leaders then compare their
+    /// logs with the source's.
+    pub(super) fn start_mirror_topics(
+        &mut self,
+        mirror: &str,
+        values: &Values,
+        names: &[String],
+    ) -> MirrorResult {
         self.check_all_support_mirrors()?;
+        let settings = Settings::parse(values).map_err(refusal)?;
         for name in BTreeSet::from_iter(names) {
-            let topic = self.image().topic(name).filter(|topic| !is_protected_topic(&topic.name)).cloned();
+            let is_allowed =
+                |topic: &Topic| !is_protected_topic(&topic.name) && settings.selects_topic(&topic.name);
+            let topic = self.image().topic(name).filter(|topic| is_allowed(topic)).cloned();
             let topic =
                 topic.ok_or_else(|| refusal(format!("{} cannot be mirrored", truncate_name(name))))?;
-            let old = match TopicMirror::of(self.image().topic_config(name)) {
-                Some(existing) if existing.state.precedes_cutover() && existing.name == mirror => continue,
-                Some(existing) if existing.state.is_read_only() => {
-                    return Err(refusal(format!(
-                        "{name} is {} in the mirror {}",
-                        existing.state.name(),
-                        existing.name
-                    )));
-                }
-                old => old,
-            };
-            // The markers that end the last local transactions get this epoch. It is raised only by one,
-            // because it must stay below the epochs of the source's batches, which will follow in the log.
+            let configs = self.image().topic_config(name).clone();
+            match TopicMirror::of(&configs).filter(|owner| owner.state.follows_source()) {
+                Some(owner) if owner.name == mirror => continue,
+                Some(owner) => return Err(refusal(format!("the mirror {} copies {name}", owner.name))),
+                None => {}
+            }
+            // Leaders change their role only with their epoch. The first update from the source raises it
+            // further.
             let epoch = highest_epoch(&topic).saturating_add(1);
             let mirrored = TopicMirror {
                 since: self.ctx.wall.0,
                 start_epoch: Some(epoch),
-                own_epoch: old.as_ref().and_then(|existing| existing.own_epoch),
-                source_id: old.and_then(|existing| existing.source_id),
-                ..TopicMirror::new(mirror, MirrorState::Starting)
+                ..TopicMirror::new(mirror, MirrorState::Mirroring)
             };
+            self.write_topic_state(name, stored::clear_partitions(&configs)?)?;
+            self.write_topic_state(name, [CUTOVER.write(&configs, None)?])?;
             self.store_topic_mirror(name, &mirrored)?;
             self.raise_all_epochs(&topic, epoch);
         }
-        self.set_stopped(mirror, false)
-    }
-
-    /// Pauses or resumes the mirroring of these topics.
-    pub(super) fn set_mirror_states(
-        &mut self,
-        mirror: &str,
-        names: &[String],
-        state: MirrorState,
-    ) -> MirrorResult {
-        for name in BTreeSet::from_iter(names) {
-            self.find_mirror_topic(mirror, name)?;
-            self.change_topic_mirror(name, |old| TopicMirror { state, ..old })?;
-        }
-        Ok(())
-    }
-
-    /// Begins the cutover of these topics. If they were its last ones, the mirror stops too.
-    pub(super) fn stop_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
-        MirroredTopic::check_all_readable(self.image(), mirror)?;
-        let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
-        let mut mirror_topics = MirroredTopic::all(self.image(), mirror);
-        mirror_topics.retain(|mirrored| mirrored.state.precedes_cutover());
-        for MirroredTopic { topic, state, .. } in
-            mirror_topics.extract_if(.., |mirrored| names.contains(&*mirrored.topic.name))
-        {
-            if state == MirrorState::Starting {
-                // Nothing was mirrored yet, so any open transactions belong to this cluster and must not be
-                // aborted.
-                self.change_topic_mirror(&topic.name, |old| TopicMirror {
-                    state: MirrorState::Stopped,
-                    ..old
-                })?;
-                continue;
-            }
-            let epoch = next_epoch(&topic);
-            let state = MirrorState::Stopping;
-            self.change_topic_mirror(&topic.name, |old| TopicMirror {
-                state,
-                own_epoch: Some(epoch),
-                ..old
-            })?;
-            self.raise_all_epochs(&topic, epoch);
-        }
-        // `extract_if` has left only the topics whose cutover has not begun.
-        if mirror_topics.is_empty() {
-            self.set_stopped(mirror, true)?;
-        }
-        Ok(())
-    }
-
-    /// Begins a planned cutover, and stores for each partition the offset up to which it must keep all
-    /// records.
-    pub(super) fn stop_drained_topics(
-        &mut self,
-        mirror: &str,
-        topics: Vec<(String, Vec<Offset>)>,
-    ) -> MirrorResult {
-        let topics = BTreeMap::from_iter(topics);
-        for (name, ends) in &topics {
-            let mirrored = MirroredTopic::find(self.image(), mirror, name);
-            let Some(mirrored) = mirrored.filter(|mirrored| ends.len() <= mirrored.topic.partitions.len())
-            else {
-                return Err(refusal(format!(
-                    "{} was deleted after it was drained. Run the command again",
-                    truncate_name(name)
-                )));
-            };
-            if mirrored.state.follows_source() {
-                for (chunk, ends) in ends.chunks(PARTITIONS_PER_KEY).map(<[_]>::to_vec).enumerate() {
-                    let write = DRAINED.at(chunk).write(self.image().topic_config(name), Some(&ends))?;
-                    self.write_topic_state(name, [write])?;
-                }
-            }
-        }
-        self.stop_mirror_topics(mirror, &Vec::from_iter(topics.into_keys()))
-    }
-
-    /// Completes the cutover of topics, each given with its first leader epoch for local writes.
-    pub(super) fn finish_cutover(&mut self, mirror: &str, topics: &[(String, LeaderEpoch)]) -> MirrorResult {
-        let old_ids = stored::old_producer_ids(self.image());
-        for (name, own_epoch) in topics {
-            if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, *own_epoch) {
-                let cutover = (*own_epoch, topic.partition_count(), old_ids);
-                self.write_topic_state(
-                    name,
-                    [CUTOVER.write(self.image().topic_config(name), Some(&cutover))?],
-                )?;
-                self.change_topic_mirror(name, |old| TopicMirror { state: MirrorState::Stopped, ..old })?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns a topic whose cutover has not finished to `Mirroring`.
-    pub(super) fn cancel_cutover(
-        &mut self,
-        mirror: &str,
-        name: &str,
-        own_epoch: LeaderEpoch,
-    ) -> MirrorResult {
-        if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, own_epoch) {
-            self.write_topic_state(name, DRAINED.clear(self.image().topic_config(name))?)?;
-            let state = MirrorState::Mirroring;
-            self.change_topic_mirror(name, |old| TopicMirror { state, own_epoch: None, ..old })?;
-            self.raise_all_epochs(&topic, next_epoch(&topic));
-            self.set_stopped(mirror, false)?;
-        }
-        Ok(())
-    }
-
-    /// Returns the topic if the cutover that `own_epoch` identifies is still in progress.
-    fn find_stopping(&self, mirror: &str, name: &str, own_epoch: LeaderEpoch) -> Option<MirroredTopic> {
-        let mirrored = MirroredTopic::find(self.image(), mirror, name);
-        mirrored.filter(|mirrored| {
-            mirrored.state == MirrorState::Stopping && mirrored.own_epoch == Some(own_epoch)
+        // ACLs follow the source again once the last cut-over topics are started.
+        let mut cut_over = MirroredTopic::all(self.image(), mirror);
+        cut_over.retain(|mirrored| mirrored.state == MirrorState::Stopped);
+        let is_undone = !cut_over.is_empty()
+            && cut_over.iter().all(|it| names.iter().any(|name| **name == *it.topic.name));
+        self.update_mirror(mirror, |stored| {
+            stored.is_stopped = false;
+            stored.has_cut_over &= !is_undone;
         })
     }
 
-    /// Stores an operator's [`Consent`] for each partition. A partition whose mirroring has failed needs it
-    /// to resume by truncating its log, or by skipping records that are missing.
-    pub(super) fn store_consents(
+    pub(super) fn pause_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
+        BTreeSet::from_iter(names)
+            .into_iter()
+            .try_for_each(|name| self.set_state(mirror, name, MirrorState::Paused))
+    }
+
+    /// Resumes those of the topics that the settings select, and with them a mirror that a restore has
+    /// stopped.
+    pub(super) fn resume_mirror_topics(
         &mut self,
         mirror: &str,
-        consents: &[(String, i32, Consent)],
+        values: &Values,
+        names: &[String],
     ) -> MirrorResult {
-        for (name, index, consent) in consents {
-            if self.find_mirror_topic(mirror, name)?.topic.partition(*index).is_some() {
-                let write = CONSENTS.at(index).write(self.image().topic_config(name), Some(consent))?;
-                self.write_topic_state(name, [write])?;
+        // An empty list only tests the permission before a cutover, which must not depend on the settings.
+        if names.is_empty() {
+            return Ok(());
+        }
+        let settings = Settings::parse(values).map_err(refusal)?;
+        for name in BTreeSet::from_iter(names).into_iter().filter(|name| settings.selects_topic(name)) {
+            self.set_state(mirror, name, MirrorState::Mirroring)?;
+        }
+        self.update_mirror(mirror, |stored| stored.is_stopped = false)
+    }
+
+    /// Checks new settings, pauses the topics that they exclude, and resumes those that they select again. An
+    /// excluded topic stays read-only, so that a mistake in a pattern cannot let the two logs diverge.
+    pub(super) fn pause_excluded_topics(
+        &mut self,
+        mirror: &str,
+        before: &Values,
+        after: &Values,
+    ) -> MirrorResult {
+        let after = Settings::parse(after).map_err(refusal)?;
+        let before = Settings::parse(before).ok();
+        for MirroredTopic { topic, state, .. } in MirroredTopic::all(self.image(), mirror) {
+            let is_selected = after.selects_topic(&topic.name);
+            let was_selected = before.as_ref().is_none_or(|before| before.selects_topic(&topic.name));
+            if state.follows_source() && !(is_selected && was_selected) {
+                let state = if is_selected { MirrorState::Mirroring } else { MirrorState::Paused };
+                self.set_state(mirror, &topic.name, state)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn set_state(&mut self, mirror: &str, name: &str, state: MirrorState) -> MirrorResult {
+        self.find_mirror_topic(mirror, name)?;
+        self.change_topic_mirror(name, |old| TopicMirror { state, ..old })
+    }
+
+    /// Cuts these topics over. If they were its last ones, the mirror stops too.
+    pub(super) fn stop_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
+        MirroredTopic::check_all_readable(self.image(), mirror)?;
+        let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+        let mut remaining = MirroredTopic::all(self.image(), mirror);
+        remaining.retain(|mirrored| mirrored.state.follows_source());
+        for MirroredTopic { topic, .. } in remaining.extract_if(.., |it| names.contains(&*it.topic.name)) {
+            let own_epoch = highest_epoch(&topic).saturating_add(EPOCH_GAP);
+            let cutover = (own_epoch, topic.partition_count(), 0);
+            let write = CUTOVER.write(self.image().topic_config(&topic.name), Some(&cutover))?;
+            self.write_topic_state(&topic.name, [write])?;
+            self.change_topic_mirror(&topic.name, |old| TopicMirror { state: MirrorState::Stopped, ..old })?;
+            self.raise_all_epochs(&topic, own_epoch);
+        }
+        self.update_mirror(mirror, |stored| {
+            stored.is_stopped |= remaining.is_empty();
+            stored.has_cut_over = true;
+        })
+    }
+
+    /// Sets topics aside, each given with the id that the operator has seen, so that a repeated or late
+    /// request cannot discard the new copy.
+    pub(super) fn set_topics_aside(&mut self, mirror: &str, topics: Vec<(String, String)>) -> MirrorResult {
+        for (name, id) in BTreeMap::from_iter(topics) {
+            let MirroredTopic { topic, state, .. } = self.find_mirror_topic(mirror, &name)?;
+            if topic.id.to_string() == id && state == MirrorState::Mirroring {
+                self.replace_mirror_topic(mirror, &topic)?;
+            } else if REPLACES.get(self.image().topic_config(&name))? != Some(id) {
+                return Err(refusal(format!("{name} was paused or replaced meanwhile. See --describe")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes a topic, and creates an empty one with the same name, configs and replicas. These records form
+    /// one batch, so no client can create the topic in between, and no broker sees the deletion without
+    /// [`REPLACES`], which makes it keep its logs.
+    fn replace_mirror_topic(&mut self, mirror: &str, old: &Topic) -> MirrorResult {
+        let name = &old.name;
+        let id = self.new_topic_id();
+        let configs = self.image().topic_config(name).clone();
+        self.add(RemoveTopicRecord { topic_id: old.id.0, ..Default::default() });
+        self.add(TopicRecord { name: wire(name), topic_id: id.0, ..Default::default() });
+        for (key, value) in configs.iter().filter(|(key, _)| !state::is_key(key)) {
+            self.add(ConfigRecord {
+                resource_type: ResourceType::TOPIC.0,
+                resource_name: wire(name),
+                name: wire(key),
+                value: Some(wire(value)),
+                ..Default::default()
+            });
+        }
+        // Clients that know the topic by its name ignore metadata with a lower leader epoch.
+        let leader_epoch = highest_epoch(old).saturating_add(1);
+        for (index, partition) in old.iter() {
+            let replicas = without(&partition.replicas, &partition.removing_replicas);
+            let is_down =
+                |_| refusal(format!("all replicas of {name}-{index} are offline. Start one of them"));
+            let record = self.new_partition(id, index, replicas).map_err(is_down)?;
+            self.add(PartitionRecord { leader_epoch, ..record });
+        }
+        let mirrored =
+            TopicMirror { since: self.ctx.wall.0, ..TopicMirror::new(mirror, MirrorState::Mirroring) };
+        let unset = ConfigValues::new();
+        let replaces = REPLACES.write(&unset, Some(&old.id.to_string()))?;
+        self.write_topic_state(name, [TOPIC.write(&unset, Some(&mirrored))?, replaces])
+    }
+
+    /// Records that the source may have compacted these topics differently.
+    pub(super) fn doubt_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
+        for name in BTreeSet::from_iter(names) {
+            if MirroredTopic::find(self.image(), mirror, name).is_some_and(|it| it.state.follows_source()) {
+                self.change_topic_mirror(name, |old| TopicMirror { is_in_doubt: true, ..old })?;
             }
         }
         Ok(())
@@ -361,7 +342,7 @@ impl DecisionBuilder<'_, '_> {
     fn find_mirror_topic(&self, mirror: &str, name: &str) -> Result<MirroredTopic, ApiError> {
         let mirrored = MirroredTopic::find(self.image(), mirror, name)
             .filter(|mirrored| mirrored.state.follows_source());
-        mirrored.ok_or_else(|| refusal(format!("the mirror {mirror} does not copy {}", truncate_name(name))))
+        mirrored.ok_or_else(|| not_copied(mirror, name))
     }
 
     fn raise_all_epochs(&mut self, topic: &Topic, epoch: LeaderEpoch) {

@@ -201,7 +201,7 @@ impl DecisionBuilder<'_, '_> {
         Ok((id, epoch))
     }
 
-    fn new_topic_id(&mut self) -> TopicId {
+    pub(crate) fn new_topic_id(&mut self) -> TopicId {
         loop {
             let id = TopicId(self.new_id());
             if self.image().topic_by_id(id).is_none() {

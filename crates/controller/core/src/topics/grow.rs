@@ -36,7 +36,7 @@ impl DecisionBuilder<'_, '_> {
         response.results.extend(duplicates.into_iter().map(|name| result(name, Some(&duplicate_name()))));
         for topic in topics {
             let grown = match TopicMirror::of(self.image().topic_config(&topic.name)) {
-                Some(mirror) if mirror.state.is_read_only() => {
+                Some(mirror) if mirror.state.follows_source() => {
                     Err(ApiError::new(ErrorCode::POLICY_VIOLATION, mirror.refusal()))
                 }
                 _ => self.grow(topic),

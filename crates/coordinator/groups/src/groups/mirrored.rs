@@ -1,39 +1,27 @@
 //! Committed offsets that a mirror replicates from its source cluster (ADR 0079).
 //!
 //! A *mirror* replicates topics from another cluster. So that consumers can later move to this cluster and
-//! continue where they were, it also sends two commands to the group coordinator:
+//! continue where they were, it sends [`CommitMirroredOffsets`] to the group coordinator, which stores the
+//! offsets and flags them as `is_mirrored`. It refuses a partition that the group already consumes in this
+//! cluster, so that it never overwrites the progress of local consumers.
 //!
-//! - [`CommitMirroredOffsets`] stores the offsets that a group has committed in the source cluster, and flags
-//!   them as `is_mirrored`. It refuses a partition that the group already consumes in this cluster, so that
-//!   it never overwrites the progress of local consumers.
-//! - [`CapMirroredOffsets`] lowers offsets that lie beyond the end of a mirrored partition, because the group
-//!   would otherwise skip the first records that are produced here after mirroring ends.
-//!
-//! A mirrored offset would expire like any other if the source group stopped committing, so both commands
-//! *renew* it from time to time: they write it again with a new commit timestamp.
+//! A mirrored offset would expire like any other if the source group stopped committing. The mirror therefore
+//! keeps sending it, and the coordinator *renews* it from time to time by writing a new commit timestamp.
 
 use ottla_state_machine::{Ctx, Decision, RequestToken};
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::ErrorCode;
 
 use super::{GroupDecision, Groups};
 use crate::{
-    CapMirroredOffsets, CommitMirroredOffsets, CommitPartition, CommitTopic, CommittedOffset, GroupResponse,
-    OffsetCommitResult, Record,
+    CommitMirroredOffsets, CommitPartition, CommitTopic, CommittedOffset, GroupResponse, OffsetCommitResult,
+    Record,
     group::{Group, GroupMembership},
     offsets,
     turn::DecisionContext,
 };
 
-impl CommitMirroredOffsets {
-    /// How many times per retention period an unchanged offset is rewritten, so that it does not expire.
-    pub const RENEWALS_PER_RETENTION: i64 = 8;
-}
-
-fn needs_renewal(context: &DecisionContext<'_, '_>, old: &CommittedOffset) -> bool {
-    let age_ms = context.wall_ms().saturating_sub(old.commit_timestamp_ms);
-    old.is_mirrored
-        && age_ms >= context.config.offsets_retention_ms / CommitMirroredOffsets::RENEWALS_PER_RETENTION
-}
+/// How many times per retention period an unchanged offset is rewritten, so that it does not expire.
+const RENEWALS_PER_RETENTION: i64 = 8;
 
 impl Groups {
     /// Handles [`CommitMirroredOffsets`].
@@ -68,44 +56,6 @@ impl Groups {
         context.respond(from, response(ErrorCode::NONE, errors));
         context.finish()
     }
-
-    /// Handles [`CapMirroredOffsets`].
-    pub(super) fn cap_mirrored_offsets(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        from: RequestToken,
-        request: &CapMirroredOffsets,
-    ) -> GroupDecision {
-        let mut context = self.shared.begin_decision(ctx);
-        let offsets = self.groups.get(&request.group_id).map(|group| &group.offsets);
-        let mut error = ErrorCode::NONE;
-        for (topic, partition, old) in offsets.into_iter().flat_map(|it| it.iter()) {
-            let at = TopicPartition::new(topic.clone(), partition);
-            let Some(&end) = request.ends.get(&at) else { continue };
-            // Do not write an offset for which an open transaction has a new value. The record would come
-            // later in the log, and would therefore win even after the transaction commits. As the
-            // transaction may also abort, an offset beyond the end makes the sender try again.
-            if offsets.is_some_and(|it| it.is_unstable(topic, partition)) {
-                if end < old.offset {
-                    error = ErrorCode::UNSTABLE_OFFSET_COMMIT;
-                }
-                continue;
-            }
-            let mut value = old.clone();
-            if end < old.offset {
-                value = CommittedOffset { offset: end, leader_epoch: -1, ..value };
-            }
-            if needs_renewal(&context, old) {
-                value.commit_timestamp_ms = context.wall_ms();
-            }
-            if value != *old {
-                let group = request.group_id.clone();
-                context.records.push(Record::Offset { group, topic: at.topic, partition, value });
-            }
-        }
-        context.respond(from, GroupResponse::Done(error));
-        context.finish()
-    }
 }
 
 /// Adds the record of one mirrored offset, unless the stored offset is the same and needs no renewal. Refuses
@@ -127,6 +77,15 @@ fn commit_mirrored_offset(
     {
         return ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC;
     }
+    let group = request.commit.group_id.clone();
+    if mirrored.offset < 0 {
+        context.records.extend(old.map(|_| Record::OffsetTombstone {
+            group,
+            topic: topic.name.clone(),
+            partition,
+        }));
+        return ErrorCode::NONE;
+    }
     if mirrored.metadata.encode_utf16().count() > context.config.offset_metadata_max_bytes {
         return ErrorCode::OFFSET_METADATA_TOO_LARGE;
     }
@@ -142,10 +101,11 @@ fn commit_mirrored_offset(
     };
     // The stored offset is current if it differs only in its commit timestamp and needs no renewal.
     let is_current = old.is_some_and(|old| {
-        !needs_renewal(context, old) && value == CommittedOffset { commit_timestamp_ms: now, ..old.clone() }
+        now.saturating_sub(old.commit_timestamp_ms)
+            < context.config.offsets_retention_ms / RENEWALS_PER_RETENTION
+            && value == CommittedOffset { commit_timestamp_ms: now, ..old.clone() }
     });
     if !is_current {
-        let group = request.commit.group_id.clone();
         context.records.push(Record::Offset { group, topic: topic.name.clone(), partition, value });
     }
     ErrorCode::NONE

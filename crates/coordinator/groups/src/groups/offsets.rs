@@ -35,7 +35,6 @@ impl Groups {
             }
             OffsetsCommand::Delete(delete) => self.delete_offsets(ctx, from, &delete),
             OffsetsCommand::CommitMirrored(copy) => self.commit_mirrored_offsets(ctx, from, &copy),
-            OffsetsCommand::CapMirrored(request) => self.cap_mirrored_offsets(ctx, from, &request),
         }
     }
 

@@ -9,7 +9,7 @@ use ottla_replica_core::{Brokers, Event, LeaderTerm, PartitionSettings, hosting:
 use ottla_share_state::state::{self, ShareStates};
 use ottla_storage_core::{EpochEnd, recovery::LogLoss};
 use ottla_transactions::{self as transactions, Transactions};
-use ottla_types::{MirrorState, NO_LEADER, TopicPartition, TopicPartitionId, is_internal_topic};
+use ottla_types::{NO_LEADER, TopicPartition, TopicPartitionId, is_internal_topic};
 
 use super::Broker;
 use crate::{InjectedBug, env::Env, replica::Replica};
@@ -99,7 +99,9 @@ impl Broker {
         for tp in self.disk.dirs.keys().copied().collect::<Vec<_>>() {
             let stays = match RemovalReason::of(self.id, tp, before.topic_by_id(tp.topic), &self.image) {
                 None => true,
-                Some(RemovalReason::Deleted) => env.has_bug(InjectedBug::ServeDeletedTopics),
+                Some(RemovalReason::Deleted | RemovalReason::SetAside) => {
+                    env.has_bug(InjectedBug::ServeDeletedTopics)
+                }
                 Some(RemovalReason::Reassigned | RemovalReason::Absent) => self.disk.is_offline(tp),
             };
             if !stays {
@@ -192,18 +194,17 @@ pub(crate) fn rules(image: &Image, topic: &str) -> PartitionSettings {
     let mirror = TopicMirror::of(image.topic_config(topic)).map(|mirror| mirror.state);
     // Mirror topics never get new partitions in the simulation, so a cutover covers all their partitions.
     let cutover = finished_cutover(image.topic_config(topic));
-    PartitionSettings { min_insync_replicas, replica_lag_time_max_ms: LAG_MS, mirror, cutover }
+    let was_writable = TopicMirror::of(image.topic_config(topic)).is_some_and(|it| it.start_epoch.is_some());
+    PartitionSettings { min_insync_replicas, replica_lag_time_max_ms: LAG_MS, mirror, cutover, was_writable }
 }
 
 /// Returns the [`rules`] of a topic, with this run's `replica.lag.time.max.ms`.
 pub(super) fn run_rules(env: &Env<'_>, image: &Image, topic: &str) -> PartitionSettings {
     let mut rules = rules(image, topic);
-    if env.has_bug(InjectedBug::SkipStopMarkers) || env.has_bug(InjectedBug::KeepCopiedProducers) {
+    if env.has_bug(InjectedBug::SkipStopMarkers) {
         rules.cutover = None;
     }
-    rules
-        .mirror
-        .take_if(|state| *state == MirrorState::Stopping && env.has_bug(InjectedBug::WriteWhileStopping));
+    rules.mirror.take_if(|_| rules.was_writable && env.has_bug(InjectedBug::WriteToMirror));
     PartitionSettings {
         replica_lag_time_max_ms: if env.variant.blocks_ports { LONG_LAG_MS } else { LAG_MS },
         ..rules

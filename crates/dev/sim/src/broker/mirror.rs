@@ -12,20 +12,22 @@ use ottla_codec::messages::{AllocateProducerIdsRequest, BrokerId};
 use ottla_controller_core::{Command, CommandResponse};
 use ottla_metadata::Image;
 use ottla_mirror_core::{
-    Action, MirrorProblem, PartitionStatus, Progress, Status, TopicStatus, topics::SourceTopic,
+    Action, MirrorProblem, PartitionStatus, Progress, Status, TopicStatus, snapshots::Snapshots,
+    topics::SourceTopic,
 };
 use ottla_mirror_state::{
-    MirrorChange, MirrorTopicSpec, from_json,
+    MirrorChange, MirrorTopicSpec, Settings, from_json,
     stored::{Mirror, MirroredTopic},
 };
 use ottla_replica_core::PartitionView;
-use ottla_types::{ErrorCode, MirrorState, TopicPartitionId};
+use ottla_types::{ErrorCode, LeaderEpoch, MirrorState, Offset, TopicPartitionId};
 
 use super::{
     Broker, ReplyTo,
     tasks::{BrokerHandle, Task},
 };
 use crate::{
+    InjectedBug,
     env::{Addr, Env},
     message::Message,
     mirroring::{MIRROR, MirrorRequest, MirrorResponse, OUTSIDE, TOPICS, alteration, merged, query},
@@ -44,6 +46,10 @@ pub(super) struct MirrorTasksState {
     source_image: Option<Arc<Image>>,
     /// The mirrored partitions that this broker leads. Each has its own task.
     led: BTreeMap<TopicPartitionId, Progress>,
+    /// The offset up to which each of those partitions is settled, with the leader epoch in which it was.
+    settled: BTreeMap<TopicPartitionId, (LeaderEpoch, Offset)>,
+    /// The offsets that wait to be stored. The task that copies offsets takes them for that time.
+    snapshots: Snapshots,
     /// True while a task copies offsets.
     copies_offsets: bool,
 }
@@ -54,7 +60,6 @@ impl Broker {
         if self.epoch >= 0 && !std::mem::replace(&mut self.link.is_started, true) {
             self.tasks.push(Task::new(BrokerHandle::allocate_producer_ids));
             self.tasks.push(Task::new(BrokerHandle::follow_groups));
-            self.tasks.push(Task::new(BrokerHandle::finish_cutovers));
         }
         for (&tp, _) in self.replicas.iter().filter(|(_, replica)| replica.partition.leads_mirror()) {
             self.link.led.entry(tp).or_insert_with(|| {
@@ -95,7 +100,8 @@ impl Broker {
             let partitions =
                 copy.topic.iter().map(|(index, _)| self.copy_status(env, &copy, index)).collect();
             let state = copy.state.name().to_owned();
-            status.topics.insert(copy.topic.name.to_string(), TopicStatus { state, partitions });
+            let topic = TopicStatus { state, partitions, ..TopicStatus::default() };
+            status.topics.insert(copy.topic.name.to_string(), topic);
         }
         status
     }
@@ -109,16 +115,17 @@ impl Broker {
         let offset = own.map_or(partition.high_watermark(), |(_, start)| *start);
         let progress = self.link.led.get(&tp).cloned().unwrap_or_default();
         let stale = partition.has_stale_high_watermark().then_some(MirrorProblem::Unchecked);
+        let problem = progress.problem.clone().or(stale).filter(|_| copy.state == MirrorState::Mirroring);
+        let is_valid = problem.is_none() && copy.state.follows_source();
+        let settled = self.link.settled.get(&tp).filter(|(epoch, _)| is_valid && *epoch == leader_epoch);
         let mut status = PartitionStatus {
             leader_epoch,
             offset,
+            log_start: log.start,
+            settled: settled.map(|(_, offset)| *offset),
             last_epoch: log.epochs.epoch_of(offset - 1).unwrap_or(-1),
-            problem: if copy.state == MirrorState::Mirroring {
-                progress.problem.clone().or(stale)
-            } else {
-                None
-            },
-            is_sealed: log.is_sealed,
+            problem,
+            stable_offset: PartitionView::of(partition).last_stable_offset,
             has_open_transactions: log.has_open_transactions,
             ..PartitionStatus::default()
         };
@@ -128,8 +135,7 @@ impl Broker {
 }
 
 impl BrokerHandle {
-    /// Gets a block of producer ids from the controller. Both clusters count from 0, so their first ids
-    /// collide.
+    /// Gets a block of producer ids from the controller, which must keep them apart from the other cluster's.
     async fn allocate_producer_ids(self) {
         let (id, epoch, ids) = self.with(|it, _| (it.id, it.epoch, it.producer_ids.clone())).await;
         let request =
@@ -139,7 +145,8 @@ impl BrokerHandle {
             if let Some(CommandResponse::AllocateProducerIds(block)) = answer
                 && block.error_code == 0
             {
-                let first = block.producer_id_start.0;
+                let collides = self.with(|_, env| env.has_bug(InjectedBug::CountProducerIdsFromZero)).await;
+                let first = if collides { 0 } else { block.producer_id_start.0 };
                 return ids.refill(first..first + i64::from(block.producer_id_len));
             }
             self.wait(RETRY_MS).await;
@@ -152,8 +159,6 @@ impl BrokerHandle {
             Action::CopyTopics => self.copy_topics().await,
             Action::CopyOffsets => self.copy_offsets(true).await,
             Action::CompareEndOffsets => self.measure().await,
-            Action::WriteCutoverMarkers(topics) => Some(self.end_copies(topics).await),
-            Action::LowerOffsets(ends) => Some(self.lower_offsets(&ends).await),
             _ => Some(self.logs().await),
         };
         let reply = status.map(|it| MirrorResponse::Status(Box::new(it))).ok_or(ErrorCode::NETWORK_EXCEPTION);
@@ -195,23 +200,21 @@ impl BrokerHandle {
         None
     }
 
-    /// Creates the missing mirror topics, and starts mirroring the topics that are in the `Starting` state.
+    /// Creates the missing mirror topics, and tells the others the id of their source.
     async fn copy_topics(&self) -> Option<Status> {
         let view = self.refresh().await?;
         let image = self.image().await;
+        let mirror = Mirror::find(&image, MIRROR).expect("one version")?;
+        let settings = Settings::parse(&mirror.values).expect("the controller has accepted them");
         let replicas = self.with(|_, env| if env.variant.single { 1 } else { 3 }).await;
         for (name, _) in TOPICS {
             let theirs = view.topic(name)?;
             let leaders = theirs.iter().map(|(index, it)| (index, (it.leader, it.leader_epoch))).collect();
-            let update = SourceTopic { id: theirs.id, leaders }.update(name, Vec::new());
+            let update =
+                SourceTopic { id: theirs.id, leaders, replicas: 0 }.update(name, &settings, Vec::new());
             let wanted = match MirroredTopic::find(&image, MIRROR, name) {
                 None if image.topic(name).is_none() => MirrorTopicSpec { replicas: Some(replicas), ..update },
-                Some(copy) if copy.state == MirrorState::Starting => {
-                    let logs = self.ask_brokers(&Action::Describe).await;
-                    let sealed_epoch =
-                        logs.topics.get(name)?.lowest(|it| it.is_sealed.then_some(it.leader_epoch));
-                    MirrorTopicSpec { sealed_epoch, ..update }
-                }
+                Some(copy) if copy.state == MirrorState::Mirroring && copy.source_id.is_none() => update,
                 _ => continue,
             };
             self.ask_controller(alteration(MirrorChange::CopyTopic(wanted))).await?;

@@ -55,7 +55,7 @@ impl Broker {
                     producers,
                     own.log_start..own.local_start,
                 );
-                let head = resumed_prefix(own, chain, segments, segments.deleted_end()).ok()?;
+                let head = resumed_prefix(own, chain, segments.deleted_end()).ok()?;
                 resume(env, replica, log, head, &object.whole_log);
             }
             PendingLeaderStep::AttachRemotePrefix(last) => {
@@ -65,6 +65,7 @@ impl Broker {
                 let log_start = replica.partition.log_start();
                 let head =
                     RecoveredLog::prefix_of(own, log_start, &whole, last, object.epochs.entries(), producers);
+                // The simulated operator always accepts the loss of segments that were not uploaded.
                 if head.has_records() {
                     log.loss = replica.partition.loss_after(&head);
                     log.attach_head(&head, &object.whole_log);

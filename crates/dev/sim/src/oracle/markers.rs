@@ -58,7 +58,7 @@ impl Oracle {
                 continue;
             }
             // A log that resumes after the end of remote storage aborts the transactions that are open at
-            // that point (OT-34).
+            // that point (ADR 0090).
             let is_in_head = |(end, producers, _): &(Offset, Vec<i64>, bool)| {
                 (batch.info.base_offset + 1..=own.info.base_offset).contains(end)
                     && producers.contains(&batch.info.producer_id)

@@ -1,6 +1,5 @@
 //! Checks of mirror topics within one cluster: clients write only in leader epochs in which the topic is
-//! writable, and leaders truncate only records that the operator has agreed to discard. `pair/checks.rs`
-//! compares the two clusters.
+//! writable, and a mirror never removes a record. `pair/checks.rs` compares the two clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,14 +19,9 @@ use crate::{
 pub(super) struct MirrorHistory {
     /// The leader epochs in which the metadata has allowed writes.
     pub(super) writable: BTreeSet<LeaderEpoch>,
-    /// The leader epochs in which the topic was in the state `Starting`, where it still accepts the markers
-    /// of its last transactions.
-    starting: BTreeSet<LeaderEpoch>,
-    /// The first offset and the highest leader epoch of each truncation that the operator has approved.
-    consents: Vec<(Offset, LeaderEpoch)>,
-    /// Records that a leader has truncated with the operator's approval. They no longer count as committed,
-    /// although a later leader may still have them below its high watermark.
-    released: Vec<(Offset, RecordId)>,
+    /// The leader epochs in which a formerly writable topic was a mirror topic. It then still accepts the
+    /// markers of its last transactions.
+    restarted: BTreeSet<LeaderEpoch>,
     /// The content ids of the batches that were fetched from the source cluster, whose oracle has already
     /// checked their sequence numbers.
     pub(super) copied: BTreeSet<u64>,
@@ -55,47 +49,18 @@ impl PartitionHistory {
     pub(super) fn was_read_only_since(&self, offset: Offset, epoch: LeaderEpoch) -> bool {
         let written = self.committed.get(offset as usize).map(|(entry, _)| entry.leader_epoch);
         written
-            .is_some_and(|written| self.copies.starting.iter().any(|start| (written..epoch).contains(start)))
-    }
-
-    /// Lowers the high watermark `end` to exclude any `released` records directly below it.
-    pub(super) fn without_released(&self, log: &Log, mut end: Offset) -> Offset {
-        let released = &self.copies.released;
-        while !released.is_empty()
-            && released.contains(&(end - 1, log.entry(end - 1).unwrap_or(RecordId::GAP)))
-        {
-            end -= 1;
-        }
-        end
+            .is_some_and(|written| self.copies.restarted.iter().any(|start| (written..epoch).contains(start)))
     }
 
     fn fetched_from_source(&mut self, node: NodeId, log: &Log, offset: Offset) {
         let copies = &mut self.copies;
         let is_gap = |at: &Offset| log.entry(*at).is_none();
-        for gap in (0..offset).rev().take_while(is_gap) {
-            copies.gaps.insert(gap);
-            copies.released.retain(|released| *released != (gap, RecordId::GAP));
-        }
+        copies.gaps.extend((0..offset).rev().take_while(is_gap));
         let entry = log.entry(offset).unwrap_or(RecordId::GAP);
         copies.copied.insert(entry.content);
-        copies.released.retain(|(at, it)| (at - it.index, RecordId { index: 0, ..*it }) != (offset, entry));
         // Two leaders can fetch the same batch. It is then on two disks, although no follower has fetched it.
         if *copies.fetched_by.entry((offset, entry.leader_epoch)).or_insert(node) != node {
             self.durability.copied(offset, entry.leader_epoch);
-        }
-    }
-
-    fn release(&mut self, removed: &[(Offset, RecordId)]) {
-        let Some(&(from, _)) = removed.first() else { return };
-        // A deposed leader may truncate long after its successors have committed other records at these
-        // offsets.
-        let mut committed = (0..).zip(&self.committed).skip(from as usize);
-        if committed.all(|(offset, (entry, _))| removed.contains(&(offset, *entry))) {
-            self.committed.truncate(from as usize);
-            self.durability.lost_from(from, from);
-            self.producers.clear();
-            self.copies.released.extend(removed);
-            removed.iter().for_each(|(offset, entry)| self.unclean.note_lost(*offset, *entry));
         }
     }
 }
@@ -111,10 +76,10 @@ impl Oracle {
         TOPIC.get(self.image.topic_config(topic)).expect("one version").map(|mirror| mirror.state)
     }
 
-    /// True if this cluster has owned the partition in that leader epoch.
+    /// True if this cluster has accepted writes to the partition in that leader epoch.
     pub(crate) fn is_own_epoch(&self, tp: TopicPartitionId, epoch: LeaderEpoch) -> bool {
         let copies = self.partitions.get(&tp).map(|history| &history.copies);
-        copies.is_some_and(|it| it.writable.contains(&epoch) || it.starting.contains(&epoch))
+        copies.is_some_and(|it| it.writable.contains(&epoch))
     }
 
     pub(super) fn is_mirrored(&self, tp: TopicPartitionId) -> bool {
@@ -128,21 +93,17 @@ impl Oracle {
 
     pub(super) fn note_writable_epochs(&mut self) {
         for topic in self.image.topics.iter() {
-            let is_starting = self.mirror_state(&topic.name) == Some(MirrorState::Starting);
-            if is_starting || self.is_writable(&topic.name) {
-                for (partition, assigned) in topic.iter() {
-                    let tp = TopicPartitionId { topic: topic.id, partition };
-                    let copies = &mut self.partitions.entry(tp).or_default().copies;
-                    let epochs = if is_starting { &mut copies.starting } else { &mut copies.writable };
-                    epochs.insert(assigned.leader_epoch);
+            let is_writable = self.is_writable(&topic.name);
+            for (partition, assigned) in topic.iter() {
+                let tp = TopicPartitionId { topic: topic.id, partition };
+                let copies = &mut self.partitions.entry(tp).or_default().copies;
+                if is_writable {
+                    copies.writable.insert(assigned.leader_epoch);
+                } else if !copies.writable.is_empty() {
+                    copies.restarted.insert(assigned.leader_epoch);
                 }
             }
         }
-    }
-
-    /// Records that the operator agrees to discard the records from `offset` on, up to this leader epoch.
-    pub(crate) fn consents(&mut self, tp: TopicPartitionId, offset: Offset, epoch: LeaderEpoch) {
-        self.partitions.entry(tp).or_default().copies.consents.push((offset, epoch));
     }
 
     pub(super) fn mirrored(
@@ -154,7 +115,7 @@ impl Oracle {
     ) -> Result<(), Violation> {
         let history = self.partitions.entry(tp).or_default();
         match event {
-            MirrorEvent::Written { is_marker: true } if history.copies.starting.contains(&epoch) => {}
+            MirrorEvent::Written { is_marker: true } if history.copies.restarted.contains(&epoch) => {}
             MirrorEvent::Written { .. } if history.copies.writable.contains(&epoch) => {}
             MirrorEvent::Written { .. } => {
                 violation(
@@ -168,14 +129,9 @@ impl Oracle {
                 }
             }
             MirrorEvent::Truncated(removed) => {
-                let consents = &history.copies.consents;
-                let is_given_up = |(offset, entry): &(Offset, RecordId)| {
-                    consents.iter().any(|(from, last)| from <= offset && entry.leader_epoch <= *last)
-                };
-                if let Some(record) = removed.iter().find(|it| !is_given_up(it)) {
-                    violation("cuts-need-consent", format!("{tp:?}: node {node} removes {record:?}"))?;
+                if let Some(record) = removed.first() {
+                    violation("copy-keeps-records", format!("{tp:?}: node {node} removes {record:?}"))?;
                 }
-                history.release(removed);
                 // A mirrored partition can jump to the source's log start offset before it has fetched any
                 // batch.
                 history.copies.gaps.extend(0..disks.log(node, tp).map_or(0, Log::start));
@@ -257,7 +213,7 @@ fn is_compacted_away(logs: &[&Log], content: u64, index: i32) -> bool {
 }
 
 /// Returns the commits for partition `index` that were written in a batch of `__consumer_offsets`, each as
-/// the offset of its record and the committed offset.
+/// the offset of its record and the committed offset, which is -1 for a tombstone.
 fn offsets_in(batch: &Batch, index: i32) -> impl Iterator<Item = (Offset, Offset)> {
     let records = if let Payload::Records(records) = &*batch.payload { &records[..] } else { &[] };
     (batch.info.base_offset..).zip(records).filter_map(move |(at, (key, value))| {
@@ -265,6 +221,7 @@ fn offsets_in(batch: &Batch, index: i32) -> impl Iterator<Item = (Offset, Offset
             Ok(Some(Record::Offset { partition, value, .. })) if partition == index => {
                 Some((at, value.offset))
             }
+            Ok(Some(Record::OffsetTombstone { partition, .. })) if partition == index => Some((at, -1)),
             _ => None,
         }
     })

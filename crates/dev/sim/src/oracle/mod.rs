@@ -24,7 +24,7 @@
 //! `losses`).
 //!
 //! As in Kafka, if the elected replica lacks its oldest segments, their records count as deleted. In a tiered
-//! log, this leaves a gap (OT-34).
+//! log, this leaves a gap, which an operator has accepted (ADR 0090).
 //!
 //! Nothing else excuses a loss, in particular no killed process, restart, pause, network fault or controller
 //! decision.

@@ -346,7 +346,6 @@ impl Oracle {
             }
             return Ok(());
         }
-        let to = history.without_released(log, to);
         history.durability.repaired(node, to.min(log.durable_end()));
         let assigned = self.image.partition_by_id(tp.topic, tp.partition);
         if let Some(assigned) = assigned.filter(|it| leads && it.leader_epoch == epoch) {

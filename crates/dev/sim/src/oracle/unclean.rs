@@ -356,7 +356,7 @@ impl Oracle {
                     );
                 }
             }
-            // `check_lost_start` has checked the records outside of that gap (OT-34).
+            // `check_lost_start` has checked the records outside of that gap.
             let has_remote_gap = has_lost_start && log.remote_start().is_some();
             let kept = history.kept_by(Some(log));
             if !election.allowed && !has_remote_gap && kept < history.end() {

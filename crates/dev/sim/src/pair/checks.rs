@@ -2,8 +2,8 @@
 //!
 //! - Every mirrored batch was committed in the source cluster after the same preceding record, so a mirrored
 //!   partition is a prefix of its source.
-//! - When a topic becomes writable, it has no open transaction, and no group has committed an offset beyond
-//!   its end.
+//! - When a topic becomes writable, no group has committed an offset beyond its end, or beyond the input whose
+//!   output is here. When a leader accepts the first write, no transaction of the source is open.
 //! - After a planned cutover, the topic has all records and committed offsets that the source had before the
 //!   last round of the drain.
 //!
@@ -11,15 +11,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_storage_core::BatchInfo;
+use ottla_storage_core::{BatchInfo, TransactionOutcome};
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use crate::{
-    client::INPUT,
+    client::{INPUT, OUTPUT},
     env::Observation,
-    log::{Batch, Log, RecordId},
+    log::{Batch, Log, Payload, RecordId},
     mirroring::{MirrorCounts, MirrorEvent, TOPICS},
-    oracle::{Disks, Oracle, Violation, fail_if_some, violation},
+    oracle::{Oracle, Violation, fail_if_some, violation},
     world::World,
 };
 
@@ -35,10 +35,6 @@ fn identity(batch: &Batch) -> BatchIdentity {
 /// Returns the last record before `offset`.
 fn predecessor(log: &Log, offset: Offset) -> Option<RecordId> {
     (0..offset).rev().find_map(|at| log.entry(at))
-}
-
-fn gaps(log: &Log) -> impl Iterator<Item = Offset> {
-    (0..log.end()).filter(|at| log.entry(*at).is_none())
 }
 
 fn partitions() -> impl Iterator<Item = PartitionName> {
@@ -84,9 +80,10 @@ impl CutoverBaseline {
 pub(super) struct Checks {
     /// The batches that were below a leader's high watermark in each cluster, each with its predecessor.
     served: [BTreeMap<BatchIdentity, (BatchInfo, Option<RecordId>)>; 2],
-    /// The offsets that a leader has lacked while its cluster owned the partition. A mirrored partition must
-    /// have no other gaps.
-    gaps: BTreeSet<(PartitionName, Offset)>,
+    /// The leaders that have accepted a write, by cluster, partition and leader epoch.
+    writers: BTreeSet<(usize, TopicPartitionId, LeaderEpoch)>,
+    /// True if the operator has set a topic aside since the mirroring began, and has thereby given up output.
+    has_set_aside: bool,
     /// The partitions whose cutover has begun but has not been checked yet, each with the index of its
     /// cluster.
     cutting_over: Vec<(usize, PartitionName)>,
@@ -98,6 +95,15 @@ pub(super) struct Checks {
 }
 
 impl Checks {
+    pub(super) fn begin_mirroring(&mut self) {
+        self.has_set_aside = false;
+    }
+
+    pub(super) fn set_aside(&mut self) {
+        self.has_set_aside = true;
+        self.counts.new_copies += 1;
+    }
+
     pub(super) fn begin_cutover(&mut self, worlds: &[World], side: usize, promise: Option<CutoverBaseline>) {
         self.cutting_over = partitions().map(|name| (side, name)).collect();
         self.losses = promise.as_ref().map_or_else(|| losses(&worlds[side].oracle), |it| it.losses.clone());
@@ -116,15 +122,8 @@ impl Checks {
     ) -> Result<(), Violation> {
         let log = |tp: &TopicPartitionId| worlds[side].nodes.get(&node)?.disk.logs.get(tp);
         match note {
-            Observation::BecameLeader { tp, epoch, high_watermark, .. } => {
-                self.serves(side, log(tp), 0, *high_watermark);
-                if let Some(log) = log(tp) {
-                    let gap = self.new_gap(&worlds[side].oracle, *tp, *epoch, log);
-                    fail_if_some(
-                        "copy-is-prefix",
-                        gap.map(|at| format!("{tp:?}: node {node} leads without {at}")),
-                    )?;
-                }
+            Observation::BecameLeader { tp, high_watermark, .. } => {
+                self.serves(side, log(tp), 0, *high_watermark)
             }
             Observation::HighWatermark { tp, leads: true, from, to, .. } => {
                 self.serves(side, log(tp), *from, *to)
@@ -148,8 +147,16 @@ impl Checks {
                     )?;
                 }
             }
-            Observation::Mirrors { event: MirrorEvent::Truncated(removed), .. } => {
-                self.counts.truncations += removed.len().min(1)
+            Observation::Mirrors { tp, epoch, event: MirrorEvent::Written { is_marker: false } }
+                if self.writers.insert((side, *tp, *epoch)) =>
+            {
+                let batches = log(tp).map_or(Vec::new(), |log| log.read(log.start(), log.end(), usize::MAX));
+                let is_copied = |batch: &&Batch| !worlds[side].oracle.is_own_epoch(*tp, batch.leader_epoch);
+                let open = open_batches(&batches).find(is_copied).map(|it| it.info);
+                fail_if_some(
+                    "switch-ends-transactions",
+                    open.map(|it| format!("{tp:?} has no marker for {it:?}")),
+                )?;
             }
             Observation::MetadataCommitted { .. } => {
                 let ended =
@@ -161,23 +168,6 @@ impl Checks {
             _ => {}
         }
         Ok(())
-    }
-
-    /// Records the gaps in a new leader's log. Returns the first gap that arose in a mirrored partition
-    /// instead of coming from its source.
-    fn new_gap(
-        &mut self,
-        oracle: &Oracle,
-        tp: TopicPartitionId,
-        epoch: LeaderEpoch,
-        log: &Log,
-    ) -> Option<Offset> {
-        let topic = &oracle.image.topic_by_id(tp.topic)?.name;
-        let name = partitions().find(|name| *name == (&**topic, tp.partition))?;
-        if oracle.is_own_epoch(tp, epoch) {
-            self.gaps.extend(gaps(log).map(|at| (name, at)));
-        }
-        gaps(log).find(|at| !self.gaps.contains(&(name, *at)))
     }
 
     fn serves(&mut self, side: usize, log: Option<&Log>, from: Offset, to: Offset) {
@@ -196,7 +186,6 @@ impl Checks {
         if !is_intact(name) {
             return Ok(());
         }
-        fail_if_some("switch-ends-transactions", open_transaction(copy, name))?;
         if let Some(promise) = &self.promise {
             // A power failure in the source cluster may have destroyed records since then.
             let due = &promise.batches[&name] & &committed(source, name);
@@ -207,7 +196,12 @@ impl Checks {
             )?;
         }
         if name.0 == INPUT && is_intact((OFFSETS_TOPIC, 0)) {
-            self.check_group(source, copy, &worlds[side].disks(), name.1)?;
+            let offset = copy.loadable_commit(name.1, &worlds[side].disks()).map_or(0, |(_, offset)| offset);
+            let has_output = is_intact((OUTPUT, 0)) && !self.has_set_aside;
+            self.check_group(source, copy, name.1, offset)?;
+            if has_output {
+                check_output(source, copy, name.1, offset)?;
+            }
         }
         Ok(())
     }
@@ -216,12 +210,11 @@ impl Checks {
         &mut self,
         source: &Oracle,
         copy: &Oracle,
-        disks: &Disks<'_>,
         index: i32,
+        offset: Offset,
     ) -> Result<(), Violation> {
         let batches = copy.committed_batches(INPUT, index);
         let end = batches.last().map_or(0, |last| last.info.last_offset + 1);
-        let offset = copy.loadable_commit(index, disks).map_or(0, |(_, offset)| offset);
         if offset > end {
             violation(
                 "groups-skip-nothing",
@@ -247,15 +240,39 @@ impl Checks {
     }
 }
 
+/// Returns the offsets in one partition of the input whose output a `read_committed` consumer gets.
+fn processed(oracle: &Oracle, index: i32) -> BTreeSet<Offset> {
+    let mut outcomes = BTreeMap::new();
+    let mut offsets = BTreeSet::new();
+    for batch in oracle.committed_batches(OUTPUT, 0).into_iter().rev() {
+        outcomes.extend(batch.end().map(|end| (batch.info.producer_id, end.marker)));
+        if let Payload::Copies { from, .. } = &*batch.payload
+            && outcomes.get(&batch.info.producer_id) == Some(&TransactionOutcome::Commit)
+        {
+            offsets.extend(from.iter().filter(|it| it.0 == index).map(|it| it.1));
+        }
+    }
+    offsets
+}
+
+/// Checks that the output for all input before the group's offset has been mirrored.
+fn check_output(source: &Oracle, copy: &Oracle, index: i32, offset: Offset) -> Result<(), Violation> {
+    let skipped = (&processed(source, index) - &processed(copy, index)).pop_first().filter(|at| *at < offset);
+    let what =
+        |at| format!("{INPUT}-{index}: the group is at {offset}, but only the source has the output of {at}");
+    fail_if_some("output-precedes-offsets", skipped.map(what))
+}
+
 /// Returns the last batch of each open transaction.
-fn open_batches(oracle: &Oracle, name: PartitionName) -> Vec<BatchInfo> {
-    let batches = oracle.committed_batches(name.0, name.1).into_iter().filter(|it| it.info.transactional);
-    let last: BTreeMap<_, _> = batches.map(|it| (it.info.producer_id, it.info)).collect();
-    last.into_values().filter(|metadata| !metadata.control).collect()
+fn open_batches<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> impl Iterator<Item = &'a Batch> {
+    let transactional = batches.into_iter().filter(|it| it.info.transactional);
+    let last: BTreeMap<_, _> = transactional.map(|it| (it.info.producer_id, it)).collect();
+    last.into_values().filter(|it| !it.info.control)
 }
 
 fn open_transaction(oracle: &Oracle, name: PartitionName) -> Option<String> {
-    open_batches(oracle, name).first().map(|metadata| format!("{name:?} has no marker for {metadata:?}"))
+    let open = open_batches(oracle.committed_batches(name.0, name.1)).next();
+    open.map(|batch| format!("{name:?} has no marker for {:?}", batch.info))
 }
 
 /// Checks that both clusters have the same batches, and no open transaction.

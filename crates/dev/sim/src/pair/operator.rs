@@ -5,11 +5,11 @@ use ottla_mirror_state::{MirrorChange, stored::Mirror};
 
 use super::{Pair, tool::names};
 use crate::{
-    client::{Client, Copier, Producer},
+    client::{Client, Copier, OUTPUT, Producer},
     env::Addr,
     is_set_up,
     mirroring::TOPICS,
-    oracle::{Violation, violation},
+    oracle::Violation,
     setup,
     world::World,
 };
@@ -20,11 +20,9 @@ const COPIERS: std::ops::Range<Addr> = 1400..1402;
 /// Virtual time in microseconds for which the link is down in a disaster. The cutover must complete without
 /// it.
 const DISASTER_US: u64 = 3_600_000_000;
-/// The maximum number of attempts at one planned cutover before the run fails.
-const MAX_DRAINS: usize = 10;
 
 /// Replaces the idempotent producer. It gets its producer ids from the broker with the lowest ones, because
-/// those are the most likely to collide with ids of the other cluster.
+/// those would be the first to collide with ids of the other cluster.
 fn start_producer(world: &mut World) {
     let blocks = world.nodes.values().filter_map(|node| Some(node.broker.as_ref()?.producer_ids.clone()));
     let lowest = blocks.filter_map(|ids| Some((ids.take().ok()?, ids))).min_by_key(|(next, _)| *next);
@@ -88,6 +86,7 @@ impl Pair<'_> {
     /// topics.
     fn start_mirror(&mut self) -> Result<(), Violation> {
         self.cut_until = 0;
+        self.checks.begin_mirroring();
         COPIERS.for_each(|addr| self.standby().remove_client(addr));
         if Mirror::names(&self.standby().oracle.image).is_empty() {
             let servers: Vec<_> =
@@ -106,59 +105,31 @@ impl Pair<'_> {
     }
 
     fn cut_over(&mut self) -> Result<(), Violation> {
+        let mut promise = None;
         if self.rng.permille(500) {
-            self.cut_over_as_planned()?;
+            kill_applications(self.source());
+            promise = Some(self.drain()?);
         } else {
-            // The applications keep running in the source cluster, so the logs diverge.
-            if self.rng.permille(700) {
-                self.cut_link(DISASTER_US);
-                self.work(500_000)?;
-            }
-            self.cut_over_in_emergency()?;
+            self.cause_disaster()?;
         }
+        self.checks.begin_cutover(self.worlds, self.standby, promise);
+        self.until("switch-ends", |pair| pair.alter(MirrorChange::Stop(names())))?;
         start_copiers(self.standby());
         Ok(())
     }
 
-    fn cut_over_in_emergency(&mut self) -> Result<(), Violation> {
-        self.checks.begin_cutover(self.worlds, self.standby, None);
-        while !self.stop(&|| MirrorChange::Stop(names()))? {}
+    /// The applications keep running in the source cluster, so the logs diverge.
+    fn cause_disaster(&mut self) -> Result<(), Violation> {
+        if self.rng.permille(400) {
+            // The copy of the output falls behind that of the input.
+            self.until("mirror-pauses", |pair| pair.alter(MirrorChange::Pause(vec![OUTPUT.to_owned()])))?;
+            self.work(4_000_000)?;
+        }
+        if self.rng.permille(700) {
+            self.cut_link(DISASTER_US);
+            self.work(500_000)?;
+        }
         Ok(())
-    }
-
-    fn cut_over_as_planned(&mut self) -> Result<(), Violation> {
-        kill_applications(self.source());
-        let (promise, mut logs) = self.drain()?;
-        self.checks.begin_cutover(self.worlds, self.standby, Some(promise));
-        // Data loss during a cutover is rare. An end offset that is too high looks the same to the brokers,
-        // and makes them cancel the cutover more often.
-        let first = logs.topics.values_mut().find_map(|topic| topic.partitions.first_mut()?.as_mut());
-        if let Some(partition) = first
-            && self.rng.permille(300)
-        {
-            partition.offset += 1;
-        }
-        for _ in 0..MAX_DRAINS {
-            if self.stop(&|| logs.stop_at_ends(names()))? {
-                return Ok(());
-            }
-            (_, logs) = self.drain()?;
-        }
-        violation("switch-ends", "the brokers cancel each planned switch".to_owned())
-    }
-
-    /// Begins a cutover and waits until it has ended. Returns false if the brokers have canceled it for a
-    /// topic.
-    fn stop(&mut self, change: &dyn Fn() -> MirrorChange) -> Result<bool, Violation> {
-        self.until("switch-ends", |pair| pair.alter(change()))?;
-        self.until("switch-ends", |pair| {
-            let copies = pair.copies();
-            let oracle = &pair.standby().oracle;
-            let waiting =
-                names().into_iter().find(|name| !oracle.is_writable(name) && !copies.contains(name));
-            Ok(waiting.map_or(Ok(()), |name| Err(format!("{name} is not writable"))))
-        })?;
-        Ok(self.copies().is_empty())
     }
 
     /// Heals all faults, and waits until both clusters have recovered and are equal.

@@ -2,17 +2,17 @@
 
 use ottla_controller_core::CommandResponse;
 use ottla_mirror_core::{
-    Action, GroupState, MirrorProblem, Status, TopicStatus,
+    Action, GroupState, MirrorProblem, Status,
     drain::{Drain, DrainRound},
 };
-use ottla_mirror_state::{Consent, MirrorChange, stored::MirroredTopic, to_json};
+use ottla_mirror_state::{MirrorChange, to_json};
 use ottla_types::NodeId;
 
 use super::{Attempt, Pair, checks::CutoverBaseline};
 use crate::{
     InjectedBug,
     message::Message,
-    mirroring::{MIRROR, OUTSIDE, TOPICS, alteration, merged, query},
+    mirroring::{OUTSIDE, TOPICS, alteration, merged, query},
     oracle::Violation,
     skew::Skew,
 };
@@ -24,10 +24,10 @@ pub(super) fn names() -> Vec<String> {
     TOPICS.iter().map(|(name, _)| (*name).to_owned()).collect()
 }
 
-/// Checks that `status` shows these topics as mirror topics.
-fn check_copies(status: &Status, names: &[String]) -> Result<(), String> {
+/// Checks that `status` shows all topics as mirror topics.
+fn check_copies(status: &Status) -> Result<(), String> {
     let is_copy = |name: &str| status.topics.get(name).is_some_and(|topic| topic.state().follows_source());
-    names.iter().find(|name| !is_copy(name)).map_or(Ok(()), |name| Err(format!("{name} is no copy")))
+    names().iter().find(|name| !is_copy(name)).map_or(Ok(()), |name| Err(format!("{name} is no copy")))
 }
 
 impl Pair<'_> {
@@ -69,54 +69,35 @@ impl Pair<'_> {
         })
     }
 
-    /// Returns the topics that are mirror topics according to the committed metadata.
-    pub(super) fn copies(&mut self) -> Vec<String> {
-        let topics = MirroredTopic::all(&self.standby().oracle.image, MIRROR);
-        topics.iter().filter(|it| it.state.follows_source()).map(|it| it.topic.name.to_string()).collect()
-    }
-
     /// Succeeds if all partitions are being mirrored without a problem.
     pub(super) fn watch(&mut self) -> Attempt {
         self.ask(&Action::CopyTopics)?;
         let status = self.ask(&Action::Describe)?;
         self.recover(&status)?;
         let waiting = status.partitions().find(|(.., it)| it.is_none_or(|it| it.problem.is_some()));
-        Ok(waiting.map_or_else(|| check_copies(&status, &names()), |partition| Err(format!("{partition:?}"))))
+        Ok(waiting.map_or_else(|| check_copies(&status), |partition| Err(format!("{partition:?}"))))
     }
 
-    /// Approves each truncation that `status` asks for, like `--recover --truncate`.
+    /// Sets aside each topic whose logs differ according to `status`, like `--recover`.
     fn recover(&mut self, status: &Status) -> Result<(), Violation> {
-        let mut ends = Vec::new();
-        let mut consents = Vec::new();
-        for (topic, _, index, partition) in status.partitions() {
-            let problem = partition.and_then(|it| it.problem.as_ref());
-            let consent = problem.and_then(MirrorProblem::consent_to_truncate);
-            if let Some(consent @ Consent::Truncate { offset, epoch }) = consent {
-                ends.push((topic.to_owned(), index, offset));
-                consents.push((topic.to_owned(), index, consent));
-                let oracle = &mut self.standby().oracle;
-                oracle.consents(oracle.id_of(topic, index), offset, epoch);
-            }
-        }
-        if !ends.is_empty() {
-            let lowered = self.ask(&Action::LowerOffsets(ends))?;
-            if !lowered.topics.is_empty() && lowered.covers_all_groups() {
-                // If this fails, the next status asks for the truncation again.
-                let _ = self.alter(MirrorChange::Recover(consents))?;
+        for (name, topic) in &status.topics {
+            let mut problems = topic.partitions.iter().flatten().filter_map(|it| it.problem.as_ref());
+            if problems.any(MirrorProblem::needs_new_copy) {
+                let id = self.standby().oracle.id_of(name, 0).topic.to_string();
+                self.checks.set_aside();
+                // If this fails, the next status shows the problem again.
+                let _ = self.alter(MirrorChange::SetAside(vec![(name.clone(), id)]))?;
             }
         }
         Ok(())
     }
 
-    /// Repeats the rounds of `--stop --drain` until they allow the cutover. Returns what the cutover must
-    /// preserve, and the last status of the logs.
-    pub(super) fn drain(&mut self) -> Result<(CutoverBaseline, Status), Violation> {
-        let mut logs = Status::default();
+    /// Repeats the rounds of `--stop --drain` until they allow the cutover. Returns what it must preserve.
+    pub(super) fn drain(&mut self) -> Result<CutoverBaseline, Violation> {
         let mut drain = Drain::default();
         let mut promise = CutoverBaseline::of(self.worlds, self.standby);
         if self.bug == Some(InjectedBug::SkipDrain) {
-            logs.topics.extend(names().into_iter().map(|name| (name, TopicStatus::default())));
-            return Ok((promise, logs));
+            return Ok(promise);
         }
         self.until("drain-ends", |pair| {
             promise = CutoverBaseline::of(pair.worlds, pair.standby);
@@ -126,15 +107,12 @@ impl Pair<'_> {
                 offsets: pair.ask(&Action::CopyOffsets)?,
                 logs: pair.ask(&Action::CompareEndOffsets)?,
             };
-            // The tool warns the operator that a group that is active in the standby keeps its own offsets.
+            // The tool tells the operator that a group that is active in the standby keeps its own offsets.
             promise.has_offsets = round.offsets.groups.iter().all(|it| it.state != GroupState::Local);
             let verdict = drain.evaluate(&round, began, Skew::TRUE.local(pair.now()));
             pair.recover(&round.logs)?;
-            logs = round.logs;
-            // A delayed request from a canceled cutover may have stopped the mirroring of a topic again.
-            let copies = pair.copies();
-            Ok(verdict.and_then(|()| check_copies(&logs, &copies)))
+            Ok(verdict.and_then(|()| check_copies(&round.logs)))
         })?;
-        Ok((promise, logs))
+        Ok(promise)
     }
 }

@@ -3,11 +3,10 @@
 
 use ottla_replica_core::Effects;
 use ottla_state_machine::Marker;
-use ottla_types::{ErrorCode, Offset, ProducerId};
+use ottla_types::{ErrorCode, Offset};
 
 use super::{PendingAck, Replica, assign_offsets};
 use crate::{
-    InjectedBug,
     broker::marker_batch,
     env::{Env, Observation},
     log::{Batch, Log, RecordId},
@@ -32,8 +31,8 @@ impl Replica {
         start: Option<Offset>,
         batches: Vec<Batch>,
     ) {
-        if start.is_some() {
-            self.truncate_mirrored_log(env, log, Effects { truncate_fully_at: start, ..Effects::default() });
+        if let Some(start) = start {
+            self.reset_copy(env, log, start);
         }
         for batch in batches {
             self.note_change(env, MirrorEvent::Copied(batch.info.base_offset));
@@ -41,15 +40,11 @@ impl Replica {
         }
     }
 
-    /// Writes all markers of a cutover. Returns `None` unless this replica is the leader and its mirror is
-    /// stopping or stopped.
-    pub(crate) fn end_copy(&mut self, env: &mut Env<'_>, log: &mut Log, old_ids: ProducerId) -> Option<()> {
-        loop {
-            let producers = self.partition.next_cutover_markers(old_ids, 2)?;
-            if producers.is_empty() || env.has_bug(InjectedBug::SkipStopMarkers) {
-                return Some(());
-            }
-            for producer in producers {
+    /// Aborts the transactions that the source has left open, if this replica has just been elected after a
+    /// cutover.
+    pub(super) fn end_copy(&mut self, env: &mut Env<'_>, log: &mut Log) {
+        while self.partition.lacks_cutover_markers() {
+            for producer in self.partition.next_cutover_markers() {
                 let (_, mut batch) = marker_batch(env, self.tp, producer, ABORT);
                 assign_offsets(&mut batch, log.end(), self.partition.leader_epoch());
                 self.write_copied(env, log, batch);
@@ -70,15 +65,9 @@ impl Replica {
         self.publish(env, log, &effects);
     }
 
-    pub(crate) fn truncate_copy(&mut self, env: &mut Env<'_>, log: &mut Log, offset: Offset) {
-        let syncs =
-            self.syncs.drain(..).map(|sync| (self.tp, sync.pending_ack, ErrorCode::KAFKA_STORAGE_ERROR));
-        self.done.extend(syncs);
-        self.truncate_mirrored_log(env, log, Effects { truncate_to: Some(offset), ..Effects::default() });
-    }
-
-    fn truncate_mirrored_log(&mut self, env: &mut Env<'_>, log: &mut Log, mut effects: Effects) {
-        let offsets = effects.truncate_to.unwrap_or(log.start())..log.end();
+    fn reset_copy(&mut self, env: &mut Env<'_>, log: &mut Log, start: Offset) {
+        let mut effects = Effects { truncate_fully_at: Some(start), ..Effects::default() };
+        let offsets = log.start()..log.end();
         let removed = offsets.map(|offset| (offset, log.entry(offset).unwrap_or(RecordId::GAP)));
         self.note_change(env, MirrorEvent::Truncated(removed.collect()));
         self.perform(env, log, &mut effects);
@@ -88,7 +77,7 @@ impl Replica {
     /// Completes `pending_ack` once all in-sync replicas have this leader's entire log.
     pub(crate) fn secure_copy(&mut self, env: &mut Env<'_>, log: &Log, pending_ack: PendingAck) {
         let end = self.partition.log_end();
-        if env.hangs || self.partition.is_unconfirmed(end) {
+        if env.hangs || !self.partition.has_confirmed_high_watermark(self.partition.leader_epoch()) {
             self.done.push_back((self.tp, pending_ack, ErrorCode::NOT_ENOUGH_REPLICAS));
         } else if self.partition.high_watermark() < end {
             self.waiting.add(end, pending_ack);

@@ -8,20 +8,22 @@ use proptest::prelude::*;
 
 use super::*;
 
-const TERMS: CursorParams = CursorParams {
+const PARAMS: CursorParams = CursorParams {
     leader_epoch: 1000,
     start_epoch: None,
     tombstone_ms: None,
-    follows_deletions: true,
     complete_at: None,
-    consent: None,
+    holds_positions: false,
 };
+/// The parameters after `--start`, for a log whose epochs up to 5 may be this cluster's.
+const STARTED: CursorParams = CursorParams { start_epoch: Some(5), ..PARAMS };
 
-/// A log whose batches have two records each. Their timestamps claim that they are new.
+/// A log whose batches have two records each. Their timestamps are 500.
 #[derive(Clone, Debug, Default)]
 struct Log {
     start: Offset,
     batches: Vec<Batch>,
+    skipped: Vec<Range<Offset>>,
 }
 
 impl Log {
@@ -38,15 +40,29 @@ impl Log {
     fn write(&mut self, epoch: LeaderEpoch, value: usize) {
         let mut builder = BatchBuilder::new(self.end()).leader_epoch(epoch);
         for _ in 0..2 {
-            builder.append(1000, None, Some(&value.to_be_bytes()), &[]);
+            builder.append(500, None, Some(&value.to_be_bytes()), &[]);
         }
         self.batches.push(Batch::parse(&builder.build(), 0).expect("whole"));
     }
 
+    fn starting_at(self, start: Offset) -> Self {
+        Self { start, ..self }
+    }
+
+    /// Removes the first record of a batch, and gives the second one this value.
+    fn compacted(mut self, index: usize, value: &[u8]) -> Self {
+        let old = self.batches[index].header;
+        let mut builder = BatchBuilder::new(old.base_offset).leader_epoch(old.partition_leader_epoch);
+        builder.append_at(old.last_offset(), 500, None, Some(value), &[]);
+        self.batches[index] = Batch::parse(&builder.build(), 0).expect("whole");
+        self
+    }
+
     fn epochs(&self) -> LeaderEpochs {
-        LeaderEpochs::new(
-            self.batches.iter().map(|it| (it.header.partition_leader_epoch, it.header.base_offset)),
-        )
+        let starts = self.batches.iter().map(|it| (it.header.partition_leader_epoch, it.header.base_offset));
+        let mut epochs = LeaderEpochs::new(starts);
+        epochs.advance_start(self.start);
+        epochs
     }
 
     fn since(&self, offset: Offset) -> impl Iterator<Item = &Batch> {
@@ -58,7 +74,7 @@ impl Log {
     }
 
     /// Aligns with the source at the time 1000, and applies one response.
-    fn copy(&mut self, source: &Self, terms: CursorParams) -> Result<(), MirrorProblem> {
+    fn copy(&mut self, source: &Self, params: CursorParams) -> Result<(), MirrorProblem> {
         let local = MirroredLog {
             start: self.start,
             end: self.end(),
@@ -71,12 +87,15 @@ impl Log {
         let epoch_end = answer(questions.last().expect("it has a first one"));
         let theirs = SourceLog { start: source.start, end: source.end(), epoch_end };
         let batch_at = |at| Ok(self.since(at).next().map(|it| it.header));
-        let mut cursor = Cursor::align(terms, &local, &theirs, &batch_at)?;
+        let mut progress = Progress::default();
+        let mut cursor = Cursor::align(params, &local, &theirs, &progress, &batch_at)?;
         let records = source.bytes(cursor.fetch_offset());
-        let accepted = cursor.accept(&records, source.end(), &mut Progress::default(), Millis(1000));
+        let offsets = SourceOffsets { start: source.start, stable: source.end(), end: source.end() };
+        let accepted = cursor.accept(&records, offsets, &mut progress, Millis(1000));
         if let Some(start) = accepted.start {
-            *self = Self { start, ..Self::default() };
+            *self = Self::default().starting_at(start);
         }
+        self.skipped.extend(accepted.skipped);
         self.batches.extend(accepted.batches);
         assert_eq!(cursor.log_end(), self.end());
         accepted.problem.map_or(Ok(()), Err)
@@ -87,67 +106,111 @@ impl Log {
 fn begins_at_the_sources_start_when_the_log_is_blank() {
     for (source_start, start) in [(3, 2), (6, 6)] {
         let mut copy = Log::default();
-        assert_eq!(copy.copy(&Log { start: source_start, ..Log::of(&[0, 0, 0]) }, TERMS), Ok(()));
-        assert_eq!((copy.start, copy.end()), (start, 6));
+        assert_eq!(copy.copy(&Log::of(&[0, 0, 0]).starting_at(source_start), PARAMS), Ok(()));
+        assert_eq!((copy.start, copy.end(), copy.skipped.len()), (start, 6, 0));
     }
 }
 
 #[test]
-fn keeps_the_copy_when_the_source_has_expired_ahead() {
-    let source = Log { start: 4, ..Log::of(&[0, 0, 0]) };
-    let problem = Log::of(&[0]).copy(&source, TERMS).expect_err("a gap");
-    assert_eq!(problem, MirrorProblem::Expired { end: 2, start: 4 });
-    for (follows_deletions, start) in [(true, 4), (false, 0)] {
-        let terms = CursorParams { follows_deletions, consent: problem.consent_to_skip(), ..TERMS };
+fn keeps_older_records_when_the_source_has_deleted_later_ones() {
+    // The source's start is inside a batch, between two, and at its end.
+    for (source_start, skipped) in [(5, 2..4), (6, 2..6), (8, 2..8)] {
+        let mut source = Log::of(&[0, 1, 1, 1]).starting_at(source_start);
         let mut copy = Log::of(&[0]);
-        assert_eq!((copy.copy(&source, terms), copy.start, copy.end()), (Ok(()), start, 6));
-        let later = Log { start: 8, ..Log::of(&[0; 5]) };
-        assert_eq!(copy.copy(&later, terms), Err(MirrorProblem::Expired { end: 6, start: 8 }));
+        assert_eq!(copy.copy(&source, PARAMS), Ok(()));
+        assert_eq!((copy.start, copy.end()), (0, 8));
+        source.write(1, 0);
+        assert_eq!(copy.copy(&source, PARAMS), Ok(()));
+        assert_eq!((copy.end(), copy.skipped), (10, vec![skipped]));
     }
 }
 
 #[test]
-fn offers_a_truncation_only_when_the_logs_are_related() {
-    let problem = Log::of(&[0, 0, 1]).copy(&Log::of(&[0, 5]), TERMS).expect_err("a fork");
-    assert_eq!(problem, MirrorProblem::Diverged { fork: 2, end: 6, epoch: 1 });
-    assert_eq!(problem.truncation(problem.consent_to_truncate()), Some(2));
-    assert_eq!(
-        MirrorProblem::Diverged { fork: 2, end: 6, epoch: 5 }.truncation(problem.consent_to_truncate()),
-        None
-    );
+fn fails_when_own_records_cannot_be_compared() {
+    for epochs in [[0, 0, 0], [0, 7, 7]] {
+        for start in [2, 4] {
+            let source = Log::of(&epochs).starting_at(start);
+            assert_eq!(Log::of(&[0]).copy(&source, STARTED), Err(MirrorProblem::Differs(0)));
+            // The log has no records, or was caught up once.
+            let established = CursorParams { complete_at: Some(Millis(0)), ..STARTED };
+            for (mut copy, params) in [(Log::of(&[0]).starting_at(2), STARTED), (Log::of(&[0]), established)]
+            {
+                assert_eq!((copy.copy(&source, params), copy.end()), (Ok(()), 6));
+            }
+        }
+    }
+    // The last batch is a copied one.
+    assert_eq!(Log::of(&[0, 7]).copy(&Log::of(&[0, 7, 7, 7]).starting_at(6), STARTED), Ok(()));
+}
+
+#[test]
+fn agrees_when_either_side_has_compacted_the_last_batch() {
+    let ours = || Log::of(&[0, 0]);
+    let theirs = || Log::of(&[0, 0, 7]);
+    let mut removed = theirs();
+    removed.batches.remove(1);
+    // Two brokers can write the same remaining records as different bytes.
+    for source in [theirs(), theirs().compacted(1, b"a"), removed] {
+        for mut copy in [ours(), ours().compacted(1, b"b")] {
+            assert_eq!((copy.copy(&source, STARTED), copy.end()), (Ok(()), 6));
+        }
+    }
+}
+
+#[test]
+fn names_the_first_offset_that_may_differ() {
+    let differs = |offset| Err(MirrorProblem::Differs(offset));
+    assert_eq!(Log::of(&[0, 0, 1]).copy(&Log::of(&[0, 5]), PARAMS), differs(2));
+    assert_eq!(Log::of(&[0, 1, 3, 5]).copy(&Log::of(&[0, 2, 2, 4, 9]), PARAMS), differs(2));
     let mut unrelated = Log::default();
     unrelated.write(0, 7);
-    assert_eq!(Log::of(&[0, 0]).copy(&unrelated, TERMS), Err(MirrorProblem::Differs(2)));
+    assert_eq!(Log::of(&[0, 0]).copy(&unrelated, PARAMS), differs(0));
+    // An empty log cannot go back for the source's records at the offsets 2 and 3.
+    assert_eq!(Log::of(&[0, 0]).starting_at(4).copy(&Log::of(&[0, 7, 7]), STARTED), differs(2));
 }
 
 #[test]
-fn finds_the_fork_when_each_log_has_epochs_of_its_own() {
-    let problem = Log::of(&[0, 1, 3, 5]).copy(&Log::of(&[0, 2, 2, 4, 9]), TERMS);
-    assert_eq!(problem, Err(MirrorProblem::Diverged { fork: 2, end: 8, epoch: 5 }));
-}
-
-#[test]
-fn refuses_a_gap_only_when_tombstones_may_be_gone() {
+fn waits_for_the_doubt_only_when_tombstones_may_be_gone() {
     let mut source = Log::of(&[0, 0, 0]);
-    source.batches.drain(..2);
-    let late = CursorParams { tombstone_ms: Some(999), complete_at: Some(Millis(0)), ..TERMS };
-    let problem = MirrorProblem::Compacted { offset: 2, source_end: 6 };
-    assert_eq!(Log::of(&[0]).copy(&source, late), Err(problem.clone()));
-    assert_eq!(Log::default().copy(&source, late), Ok(()));
-    for terms in [
-        CursorParams { tombstone_ms: Some(1000), ..late },
-        CursorParams { complete_at: Some(Millis(1)), ..late },
-        CursorParams { consent: problem.consent_to_skip(), ..late },
-    ] {
-        assert_eq!(Log::of(&[0]).copy(&source, terms), Ok(()));
+    source.batches.remove(1);
+    let late = CursorParams { tombstone_ms: Some(499), complete_at: Some(Millis(500)), ..PARAMS };
+    for params in [late, CursorParams { complete_at: None, ..late }] {
+        let mut copy = Log::of(&[0]);
+        assert_eq!((copy.copy(&source, params), copy.end()), (Err(MirrorProblem::NeedsDoubt), 2));
+        assert_eq!(copy.copy(&source, CursorParams { tombstone_ms: Some(500), ..params }), Ok(()));
     }
+    assert_eq!(Log::of(&[0]).copy(&source, CursorParams { complete_at: Some(Millis(501)), ..late }), Ok(()));
+    assert_eq!(Log::of(&[0]).copy(&Log::of(&[0, 0, 0]), late), Ok(()));
+    assert_eq!(Log::default().copy(&source, late), Ok(()));
+    assert_eq!(Log::of(&[0]).copy(&source.starting_at(3), late), Ok(()));
+}
+
+#[test]
+fn assigns_an_epoch_when_a_batch_has_none() {
+    let mut copy = Log::default();
+    for count in [2, 3] {
+        assert_eq!(copy.copy(&Log::of(&vec![-1; count]), PARAMS), Ok(()));
+    }
+    assert_eq!(
+        copy.batches.iter().map(|it| it.stamped().header.partition_leader_epoch).collect::<Vec<_>>(),
+        [0; 3]
+    );
+}
+
+#[test]
+fn fails_when_each_batch_begins_an_epoch() {
+    let source = Log::of(&Vec::from_iter((0..).take(MAX_EPOCHS + 1)));
+    let mut copy = Log::default();
+    let result = copy.copy(&source, CursorParams { leader_epoch: i32::MAX, ..PARAMS });
+    assert!(matches!(result, Err(MirrorProblem::Unsupported(..))), "{result:?}");
+    assert_eq!(copy.batches.len(), MAX_EPOCHS);
 }
 
 #[test]
 fn waits_for_an_epoch_when_the_source_reaches_ours() {
     let mut copy = Log::default();
     assert_eq!(
-        (copy.copy(&Log::of(&[999, 1000]), TERMS), copy.end()),
+        (copy.copy(&Log::of(&[999, 1000]), PARAMS), copy.end()),
         (Err(MirrorProblem::NeedsEpoch(1000)), 2)
     );
 }
@@ -161,7 +224,7 @@ fn copies_no_changed_batch_when_any_bit_is_flipped() {
         bytes[bit / 8] ^= 1 << (bit % 8);
         source.batches[1].bytes = bytes.into();
         let mut copy = Log::default();
-        let _ = copy.copy(&source, TERMS);
+        let _ = copy.copy(&source, PARAMS);
         assert!(copy.end() <= 2 && healthy.bytes(0).starts_with(&copy.bytes(0)), "bit {bit}");
     }
 }
@@ -180,10 +243,10 @@ proptest! {
                 4 => drop(source.batches.pop()),
                 _ => {
                     let before = copy.bytes(0);
-                    let result = copy.copy(&source, TERMS);
+                    let result = copy.copy(&source, PARAMS);
                     prop_assert_eq!(result.is_ok(), source.bytes(0).starts_with(&before));
                     prop_assert_eq!(copy.bytes(0), if result.is_ok() { source.bytes(0) } else { before });
-                    if let Err(MirrorProblem::Diverged { fork, .. }) = result {
+                    if let Err(MirrorProblem::Differs(fork)) = result {
                         copy.batches.retain(|batch| batch.header.base_offset < fork);
                         prop_assert!(source.bytes(0).starts_with(&copy.bytes(0)));
                     }

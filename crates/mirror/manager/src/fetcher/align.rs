@@ -10,11 +10,10 @@
 //! 3. [`Cursor::align`] checks them against the local log, and the fetcher begins to fetch the partition.
 //!
 //! After a problem here or in a later fetch, [`Fetcher::fail_partition`] drops the cursor and schedules
-//! another comparison. It also starts the remedy, if there is one: it truncates records that the source lacks
-//! if the operator has consented (`--recover --truncate`), requests a higher local leader epoch, or has the
-//! source's metadata refreshed.
+//! another comparison. It also starts the remedy, if there is one: it requests a change from the controller,
+//! or has the source's metadata refreshed.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::collections::BTreeMap;
 
 use ottla_client::{Destination, Error, OffsetSpec, topic_name};
 use ottla_codec::messages::{
@@ -24,14 +23,14 @@ use ottla_codec::messages::{
 use ottla_mirror_core::{Cursor, MirrorProblem, SourceLog, next_epoch_to_ask};
 use ottla_mirror_state::MirrorChange;
 use ottla_replica_core::MirroredLog;
-use ottla_replica_manager::{LogEnd, MirrorWriteError};
+use ottla_replica_manager::MirrorWriteError;
 use ottla_service::block_in_place;
 use ottla_storage_core::EpochEnd;
-use ottla_types::{ErrorCode, LeaderEpoch, TopicPartition, TopicPartitionId};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId, TopicPartition, TopicPartitionId};
 use tracing::warn;
 
 use super::{Fetcher, PartitionToMirror, position};
-use crate::requests::MAX_PARTITIONS;
+use crate::source::Source;
 
 /// Milliseconds by which a comparison may run early, so that it can share requests with other partitions.
 const EARLY_MS: i64 = 40;
@@ -89,7 +88,9 @@ impl Fetcher {
             }
         };
         let entry = self.entries.get_mut(&replica.id()).ok_or(MirrorProblem::Unchecked)?;
-        let cursor = entry.cursor.insert(Cursor::align(job.params, local, source, &batch_at)?);
+        // A clone, so that status reports do not wait for the disk.
+        let progress = job.led.progress.lock().clone();
+        let cursor = entry.cursor.insert(Cursor::align(job.params, local, source, &progress, &batch_at)?);
         self.core.assign(replica.id(), job.source_epoch, position(cursor));
         Ok(())
     }
@@ -101,8 +102,6 @@ impl Fetcher {
     ) -> Vec<Result<SourceLog, MirrorProblem>> {
         let epoch_ends = match self.epoch_ends(due).await {
             Ok(ends) => ends,
-            // The source lacks these versions of OffsetForLeaderEpoch, so all epoch ends count as unknown.
-            Err(Error::Unsupported { .. }) => EpochEnds::new(),
             Err(error) => return vec![Err(MirrorProblem::Waiting(error.to_string())); due.len()],
         };
         let leaders: Vec<_> =
@@ -131,7 +130,10 @@ impl Fetcher {
             .collect();
         let mut ends = EpochEnds::new();
         while !unresolved.is_empty() {
-            let responses = self.ask_for_epochs(&unresolved).await?;
+            let queries = unresolved
+                .iter()
+                .map(|(job, _, epoch)| (job.led.replica.name().clone(), job.source_epoch, *epoch));
+            let responses = ask_for_epochs(&self.source, self.leader, &queries.collect::<Vec<_>>()).await?;
             // Returns the partition's next query, or `None` if it has failed or needs no further query.
             let next_query = |(job, local, requested_epoch): EpochQuery<'a>| {
                 let epoch_end = responses.get(job.led.replica.name())?.ok()?;
@@ -143,95 +145,75 @@ impl Fetcher {
         Ok(ends)
     }
 
-    async fn ask_for_epochs(&self, queries: &[EpochQuery<'_>]) -> Result<EpochEnds, Error> {
-        let request = epochs_request(queries);
-        let (_, response) =
-            self.source.client.once_in_versions(2..=4, Destination::Node(self.leader), |_| request).await?;
-        let mut ends = EpochEnds::new();
-        for topic in response.topics {
-            for partition in topic.partitions {
-                let end = match ErrorCode(partition.error_code) {
-                    ErrorCode::NONE => {
-                        Ok(EpochEnd { epoch: partition.leader_epoch, end_offset: partition.end_offset })
-                    }
-                    // Before Kafka 2.3, only brokers are authorized to send this request.
-                    ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Ok(EpochEnd::UNKNOWN),
-                    code => Err(code),
-                };
-                ends.insert(TopicPartition::new(topic.topic.as_str(), partition.partition), end);
-            }
-        }
-        Ok(ends)
-    }
-
     /// Drops the cursor of a partition, and schedules the next comparison of its logs.
     pub(super) fn fail_partition(&mut self, key: TopicPartitionId, problem: MirrorProblem) {
         let now = self.now();
         let Some(entry) = self.entries.get_mut(&key) else { return };
         entry.cursor = None;
-        entry.source_start = 0;
         self.core.remove(&key);
         self.unaligned.insert(key, now.plus(entry.backoff.next_wait().as_millis() as i64));
-        let problem = truncate_if_allowed(&entry.job, problem);
+        let topic = || entry.job.led.replica.name().topic.to_string();
         match problem {
             MirrorProblem::NeedsEpoch(used) => {
-                self.low_epochs.push((entry.job.led.replica.name().topic.to_string(), key.partition, used));
+                self.changes.push(MirrorChange::RaiseEpochs(vec![(topic(), key.partition, used)]))
             }
+            MirrorProblem::NeedsDoubt => self.changes.push(MirrorChange::Doubt(vec![topic()])),
             MirrorProblem::Waiting(_) => self.link.refresh_requested.notify_one(),
             _ => {}
         }
         entry.job.led.report_problem(problem);
     }
 
-    /// Asks the controller for higher leader epochs for the partitions in `low_epochs`. A local leader needs
-    /// one when the epochs of the source's batches reach its own, and after it has truncated its log. If the
-    /// request fails, the next comparison triggers a retry.
-    pub(super) async fn raise_epochs(&mut self) {
-        for partitions in std::mem::take(&mut self.low_epochs).chunks(MAX_PARTITIONS) {
-            if let Err(error) = self.link.alter(MirrorChange::RaiseEpochs(partitions.to_vec())).await {
-                warn!("The mirror {} cannot raise leader epochs: {error}", self.link.name);
+    /// Asks the controller for the changes that partitions wait for. If a request fails, the next comparison
+    /// triggers a retry.
+    pub(super) async fn request_changes(&mut self) {
+        self.changes.dedup();
+        for change in std::mem::take(&mut self.changes) {
+            if let Err(error) = self.link.alter(change).await {
+                warn!("The mirror {} waits for the controller: {error}", self.link.name);
+                break;
             }
         }
     }
 }
 
-fn epochs_request(queries: &[EpochQuery<'_>]) -> OffsetForLeaderEpochRequest {
-    let topics = queries.chunk_by(|a, b| a.0.led.replica.id().topic == b.0.led.replica.id().topic).map(
-        |topic_queries| {
-            let partitions = topic_queries.iter().map(|(job, _, epoch)| {
-                OffsetForLeaderPartition::default()
-                    .with_partition(job.led.replica.name().partition)
-                    .with_current_leader_epoch(job.source_epoch)
-                    .with_leader_epoch(*epoch)
-            });
-            let name = topic_name(&topic_queries[0].0.led.replica.name().topic);
-            OffsetForLeaderTopic::default().with_topic(name).with_partitions(partitions.collect())
-        },
-    );
-    OffsetForLeaderEpochRequest::default().with_replica_id((-1).into()).with_topics(topics.collect())
-}
-
-/// Truncates the records that the source lacks, if the operator has consented. Returns the remaining problem.
-fn truncate_if_allowed(job: &PartitionToMirror, problem: MirrorProblem) -> MirrorProblem {
-    let Some(Range { start: fork, end }) = problem.truncatable_range() else { return problem };
-    let replica = &job.led.replica;
-    if replica.is_unsafe_to_truncate(fork) {
-        return problem.into_untruncatable();
-    }
-    let Some(offset) = problem.truncation(job.params.consent) else { return problem };
-    let expected_end = LogEnd { leader_epoch: job.params.leader_epoch, offset: end };
-    match block_in_place(|| replica.truncate_mirrored(expected_end, offset)) {
-        Ok(path) => {
-            warn!(
-                "The mirror has removed the offsets {offset} to {} of {}. {} keeps them. Read the files with \
-                 kafka-dump-log, and delete the directory when you no longer need it",
-                end - 1,
-                replica.name(),
-                path.display()
-            );
-            // Followers and readers assume that the batch at an offset never changes within a leader epoch.
-            MirrorProblem::NeedsEpoch(expected_end.leader_epoch)
+/// Sends OffsetForLeaderEpoch. Each query has a partition, its current epoch, and the epoch whose end is
+/// wanted. The result is empty if the source lacks these versions, so that all ends count as unknown.
+pub(super) async fn ask_for_epochs(
+    source: &Source,
+    leader: NodeId,
+    queries: &[(TopicPartition, LeaderEpoch, LeaderEpoch)],
+) -> Result<EpochEnds, Error> {
+    let topics = queries.chunk_by(|a, b| a.0.topic == b.0.topic).map(|topic_queries| {
+        let partitions = topic_queries.iter().map(|(at, current, wanted)| {
+            OffsetForLeaderPartition::default()
+                .with_partition(at.partition)
+                .with_current_leader_epoch(*current)
+                .with_leader_epoch(*wanted)
+        });
+        let name = topic_name(&topic_queries[0].0.topic);
+        OffsetForLeaderTopic::default().with_topic(name).with_partitions(partitions.collect())
+    });
+    let request =
+        OffsetForLeaderEpochRequest::default().with_replica_id((-1).into()).with_topics(topics.collect());
+    let mut ends = EpochEnds::new();
+    let (_, response) =
+        match source.client.once_in_versions(2..=4, Destination::Node(leader), |_| request).await {
+            Err(Error::Unsupported { .. }) => return Ok(ends),
+            other => other?,
+        };
+    for topic in response.topics {
+        for partition in topic.partitions {
+            let end = match ErrorCode(partition.error_code) {
+                ErrorCode::NONE => {
+                    Ok(EpochEnd { epoch: partition.leader_epoch, end_offset: partition.end_offset })
+                }
+                // Before Kafka 2.3, only brokers are authorized to send this request.
+                ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Ok(EpochEnd::UNKNOWN),
+                code => Err(code),
+            };
+            ends.insert(TopicPartition::new(topic.topic.as_str(), partition.partition), end);
         }
-        Err(error) => MirrorProblem::Waiting(error.to_string()),
     }
+    Ok(ends)
 }

@@ -14,8 +14,9 @@ use ottla_types::{TopicId, TopicPartitionId};
 
 use super::PartitionToMirror;
 
-/// First version with sessions (KIP-227).
-const SESSIONS: i16 = 7;
+/// First version that reports the log start (KIP-107). Before version 7, there are no sessions, so every
+/// request is a full one.
+const LOG_START: i16 = 5;
 /// First version that names topics by id (KIP-516).
 const TOPIC_IDS: i16 = 13;
 
@@ -32,17 +33,19 @@ impl TopicIdMap {
     pub(super) fn from_partitions(jobs: &[PartitionToMirror]) -> Self {
         let mut map = Self::default();
         for PartitionToMirror { led, source_id, .. } in jobs {
-            let name = &led.replica.name().topic;
-            let id = led.replica.id().topic;
-            map.at_source.entry(id).or_insert_with(|| (topic_name(name), *source_id));
-            map.by_name.insert(name.clone(), id);
-            map.by_source_id.insert(*source_id, id);
+            map.insert(led.replica.id().topic, &led.replica.name().topic, *source_id);
         }
         map
     }
 
+    pub(super) fn insert(&mut self, id: TopicId, name: &Arc<str>, source_id: TopicId) {
+        self.at_source.entry(id).or_insert_with(|| (topic_name(name), source_id));
+        self.by_name.insert(name.clone(), id);
+        self.by_source_id.insert(source_id, id);
+    }
+
     pub(super) fn versions(&self) -> RangeInclusive<i16> {
-        SESSIONS..=if self.by_source_id.contains_key(&TopicId::ZERO) { TOPIC_IDS - 1 } else { TOPIC_IDS }
+        LOG_START..=if self.by_source_id.contains_key(&TopicId::ZERO) { TOPIC_IDS - 1 } else { TOPIC_IDS }
     }
 
     /// Returns the name and id fields that identify a topic. The one that this Fetch version does not use is

@@ -19,11 +19,17 @@ const MAX_ERROR_CHARS: usize = 200;
 
 /// Provides credentials that external systems issue. The real implementation is in `ottla-sasl-providers`.
 pub trait Credentials: Send + Sync {
-    /// Returns a valid OAuth token. `random` adds jitter to the time at which a new token is refreshed.
+    /// Returns a valid OAuth token for the node at `host`. `random` adds jitter to the time at which a new
+    /// token is refreshed.
     ///
     /// # Errors
     /// A message for the log.
-    fn token<'a>(&'a self, source: &'a TokenSource, random: u64) -> BoxFuture<'a, Result<String, String>>;
+    fn token<'a>(
+        &'a self,
+        source: &'a TokenSource,
+        host: &'a str,
+        random: u64,
+    ) -> BoxFuture<'a, Result<String, String>>;
 
     /// Begins a Kerberos exchange with the node at `host`. May block.
     ///
@@ -116,7 +122,7 @@ impl SaslAuthenticator {
             SaslCredentials::Password(auth) => Ok(Client::with_password(auth, &self.random())),
             SaslCredentials::Bearer(auth) => {
                 let random = self.random.lock()();
-                let token = self.credentials.token(&auth.source, random).await?;
+                let token = self.credentials.token(&auth.source, host, random).await?;
                 Ok(Client::with_token(&token, &auth.extensions))
             }
             SaslCredentials::Kerberos(auth) => {

@@ -40,6 +40,14 @@ impl PeerSecurity {
         }
     }
 
+    /// Reloads changed key stores and trust stores for new connections, which does blocking I/O. If the new
+    /// files are unusable, the old ones stay in use.
+    pub fn reload_files(&self) {
+        if let Some(Err(error)) = self.tls.as_ref().map(|tls| tls.update(tls.config())) {
+            self.log(format!("Cannot reload a changed TLS file: {}", error.problem()));
+        }
+    }
+
     /// Performs the TLS handshake on a new TCP connection to `host`, if TLS is configured.
     ///
     /// # Errors

@@ -235,7 +235,7 @@ async fn sets_the_receive_buffer_when_it_has_a_size() {
 struct OnlyPasswords;
 
 impl Credentials for OnlyPasswords {
-    fn token<'a>(&'a self, _: &'a TokenSource, _: u64) -> BoxFuture<'a, Result<String, String>> {
+    fn token<'a>(&'a self, _: &'a TokenSource, _: &'a str, _: u64) -> BoxFuture<'a, Result<String, String>> {
         Box::pin(async { Err("no token".to_owned()) })
     }
 

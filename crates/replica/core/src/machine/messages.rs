@@ -32,11 +32,19 @@ pub struct PartitionSettings {
     pub mirror: Option<MirrorState>,
     /// The mirror cutover that has made this partition writable.
     pub cutover: Option<FinishedCutover>,
+    /// True if a mirrored topic was writable before, so that it can have transactions of this cluster.
+    pub was_writable: bool,
 }
 
 impl Default for PartitionSettings {
     fn default() -> Self {
-        Self { min_insync_replicas: 1, replica_lag_time_max_ms: 30_000, mirror: None, cutover: None }
+        Self {
+            min_insync_replicas: 1,
+            replica_lag_time_max_ms: 30_000,
+            mirror: None,
+            cutover: None,
+            was_writable: false,
+        }
     }
 }
 
@@ -64,11 +72,6 @@ pub enum Event {
     /// This pending leader is behind remote storage. It discards its local log, and continues after this
     /// remote prefix.
     BehindRemote(Box<RemotePrefix>),
-    /// This pending leader has replaced its log by the committed records of a backup.
-    RestoredFromBackup {
-        /// The log start, which may be within the first batch.
-        log_start: Offset,
-    },
     /// The settings changed. [`Event::Lead`] has settings of its own.
     SettingsChanged(PartitionSettings),
     /// Brokers registered, were fenced or unfenced, or began to shut down.
@@ -217,11 +220,7 @@ pub enum AppendRefusal {
     /// A mirror copies the partition from another cluster.
     #[error("the partition is a read-only copy")]
     Mirrored,
-    /// The partition is being turned into a mirrored partition. The coordinator must retry the transaction
-    /// marker until that is complete or canceled.
-    #[error("the mirror of the partition is starting")]
-    MirrorStarting,
-    /// The partition's mirror is stopping, so a retry of the same batch will soon be accepted.
+    /// The leader has not written the markers of a cutover yet, so a retry will soon be accepted.
     #[error("the mirror of the partition is stopping")]
     MirrorStopping,
     /// The request has acks=all, and fewer replicas are in sync than `min.insync.replicas`.
@@ -249,9 +248,7 @@ impl AppendRefusal {
         match self {
             Self::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             Self::Mirrored => ErrorCode::POLICY_VIOLATION,
-            Self::NotEnoughReplicas { .. } | Self::MirrorStarting | Self::MirrorStopping => {
-                ErrorCode::NOT_ENOUGH_REPLICAS
-            }
+            Self::NotEnoughReplicas { .. } | Self::MirrorStopping => ErrorCode::NOT_ENOUGH_REPLICAS,
             Self::NotInTransaction => ErrorCode::INVALID_TXN_STATE,
             Self::Producer(refusal) => refusal.code(),
         }

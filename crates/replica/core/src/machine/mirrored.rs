@@ -1,25 +1,18 @@
 //! The rules for the leader of a partition that is mirrored from another cluster (docs/adr/0079).
 //!
 //! A *mirror* fetches the partition from its *source* cluster, and appends the batches to the local leader
-//! with their original offsets. Local followers replicate as usual. The topic's `MirrorState` decides who may
-//! append:
+//! with their original offsets. Local followers replicate as usual, and clients cannot write until the
+//! *cutover* ends the mirroring.
 //!
-//! | State | Appends |
-//! |---|---|
-//! | `Starting` | only markers that end this cluster's open transactions, as the topic existed before |
-//! | `Mirroring` | only the mirror's batches |
-//! | `Paused` | none |
-//! | `Stopping` | only the abort markers of the *cutover*, which ends the mirroring |
-//! | `Stopped` | those of clients, once the cutover's markers are in the log |
-//!
-//! A mirroring leader differs from a normal one in two ways. Its batches keep the leader epochs of the
-//! source, so its own epoch, which is higher, never appears in the log. And it may have to truncate its log,
-//! like a follower, because the log must stay a prefix of the source's.
+//! Mirrored batches keep the leader epochs of the source, so the leader's own epoch, which is higher,
+//! normally does not appear in the log. It does when the log is no longer a prefix of the source's: after the
+//! gap of a salvaged log, and in the marker of a local transaction. The comparison with the source then finds
+//! the difference, whichever replica leads later, and the mirroring of the partition fails.
 
-use ottla_storage_core::{BatchInfo, EpochEnd, LeaderEpochs, Origin, TransactionEnd, reset_limit};
-use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset};
+use ottla_storage_core::{BatchInfo, EpochEnd, LeaderEpochs, Origin, ProducerState, TransactionEnd};
+use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset, ProducerId};
 
-use super::{AppendRefusal, Effects, Partition, State};
+use super::{AppendRefusal, Effects, Partition};
 
 /// The state of a leader's log, which the mirror compares with the source's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,10 +25,10 @@ pub struct MirroredLog {
     pub epochs: LeaderEpochs,
     /// True if a transaction has no marker yet.
     pub has_open_transactions: bool,
-    /// True if the leader has truncated its log, and may append only in a new epoch.
-    pub needs_epoch: bool,
-    /// True if the topic is [starting](MirrorState::Starting), and all markers are committed.
-    pub is_sealed: bool,
+    /// True if this replica leads, and clients may write.
+    pub is_writable: bool,
+    /// First offset and producer of each transaction that this leader has aborted for the cutover.
+    pub aborted: Vec<(Offset, ProducerId)>,
 }
 
 impl MirroredLog {
@@ -51,12 +44,6 @@ impl Partition {
         self.leader().is_some_and(|leader| leader.is_mirror)
     }
 
-    /// True if this leader must truncate its log at a [gap](Self::gap) of lost records, instead of keeping
-    /// the later records, so that the log is a prefix of the source's.
-    pub(super) fn must_be_prefix(&self) -> bool {
-        self.leads_mirror() || self.settings.mirror == Some(MirrorState::Stopping)
-    }
-
     /// True if this follower must adopt a high watermark from its leader even if it is lower than its own, as
     /// Kafka's followers always do.
     ///
@@ -64,7 +51,7 @@ impl Partition {
     /// same offsets and epochs. A follower that still has them sees no divergence and truncates nothing,
     /// although other in-sync replicas may lack them, so that they are no longer committed.
     pub(super) fn may_be_mirrored_again(&self) -> bool {
-        self.settings.mirror.is_some_and(|state| state != MirrorState::Stopped)
+        self.settings.mirror.is_some_and(MirrorState::follows_source)
     }
 
     /// Checks that no mirror owns the partition.
@@ -72,32 +59,39 @@ impl Partition {
     /// # Errors
     /// [`AppendRefusal::Mirrored`], [`AppendRefusal::MirrorStopping`].
     pub fn check_writable(&self) -> Result<(), AppendRefusal> {
-        match self.settings.mirror {
-            _ if self.leads_mirror() => Err(AppendRefusal::Mirrored),
-            Some(MirrorState::Starting | MirrorState::Mirroring | MirrorState::Paused) => {
-                Err(AppendRefusal::Mirrored)
-            }
-            Some(MirrorState::Stopping) => Err(AppendRefusal::MirrorStopping),
-            _ if self.unmarked_cutover().is_some() => Err(AppendRefusal::MirrorStopping),
-            Some(MirrorState::Stopped) | None => Ok(()),
+        if self.leads_mirror() || self.settings.mirror.is_some_and(MirrorState::follows_source) {
+            Err(AppendRefusal::Mirrored)
+        } else if self.lacks_cutover_markers() {
+            Err(AppendRefusal::MirrorStopping)
+        } else {
+            Ok(())
         }
     }
 
     /// Checks that the state of the mirror allows this batch.
-    pub(super) fn check_mirror_admits(&self, batch: &BatchInfo) -> Result<(), AppendRefusal> {
-        if !batch.control || self.settings.mirror != Some(MirrorState::Starting) {
-            return self.check_writable();
+    ///
+    /// A local transaction can begin just before its topic becomes a mirror topic. Its marker is accepted,
+    /// because the next cutover would otherwise abort the transaction even if it was committed.
+    pub(super) fn check_mirror_admits(&self, batch: &BatchInfo, origin: Origin) -> Result<(), AppendRefusal> {
+        let ends_local_transaction = || {
+            let is_open = |producer: ProducerState| producer.transaction_start().is_some();
+            self.settings.was_writable
+                && matches!(origin, Origin::Marker { .. })
+                && self.producers().get(batch.producer_id).is_some_and(is_open)
+        };
+        match self.check_writable() {
+            Err(AppendRefusal::Mirrored) if ends_local_transaction() => Ok(()),
+            checked => checked,
         }
-        // Once no transaction is open here, a marker would only add a record that the source lacks, so it is
-        // refused. The error is retriable, because the next leader may have an uncommitted batch of the
-        // transaction, and the coordinator must then still deliver the marker.
-        if self.awaits_markers() { Ok(()) } else { Err(AppendRefusal::MirrorStarting) }
     }
 
-    /// True if the partition is being turned into a mirrored partition, and still accepts the markers of this
-    /// cluster's transactions.
-    fn awaits_markers(&self) -> bool {
-        self.settings.mirror == Some(MirrorState::Starting) && self.producers().first_unstable().is_some()
+    /// True if this broker leads in `epoch`, and as many replicas as acks=all requires have confirmed the
+    /// high watermark to it.
+    ///
+    /// A replica may have kept its high watermark from before an unclean election, after which the same
+    /// records were mirrored again, so that other in-sync replicas may lack them.
+    pub fn has_confirmed_high_watermark(&self, epoch: LeaderEpoch) -> bool {
+        self.leads() == Some(epoch) && self.has_min_isr() && !self.is_unconfirmed(self.high_watermark)
     }
 
     /// Returns the state of the log for a mirror.
@@ -107,20 +101,16 @@ impl Partition {
             end: self.log_end,
             epochs: self.epochs.clone(),
             has_open_transactions: self.producers().open_before(Offset::MAX).next().is_some(),
-            needs_epoch: self.leader().is_some_and(|leader| leader.has_truncated),
-            is_sealed: self.settings.mirror == Some(MirrorState::Starting) && !self.awaits_markers(),
+            is_writable: self.leader().is_some() && self.check_writable().is_ok(),
+            aborted: self.aborted_by_cutover().to_vec(),
         }
     }
 
     /// True if a mirror may change the log, which had the log end `end` when the mirror read its state in
     /// `epoch`.
-    ///
-    /// Followers and readers assume that the batch at an offset does not change within a leader epoch, so
-    /// nothing may be appended after a truncation until the next epoch.
     pub fn accepts_mirrored(&self, epoch: LeaderEpoch, end: Offset) -> bool {
-        let is_open = self.leader().is_some_and(|leader| leader.is_mirror && !leader.has_truncated);
         let is_wanted = self.settings.mirror == Some(MirrorState::Mirroring);
-        is_open && is_wanted && self.gap().is_none() && self.leader_epoch() == epoch && self.log_end == end
+        self.leads_mirror() && is_wanted && self.leader_epoch() == epoch && self.log_end == end
     }
 
     /// Records a batch that a mirror has appended. `epoch` is the batch's leader epoch. `time` has the
@@ -134,12 +124,6 @@ impl Partition {
         out: &mut Effects,
     ) {
         debug_assert!(self.leads().is_some_and(|own| epoch <= own), "followers stop at a later epoch");
-        if let (State::Leader(leader), Some(_)) = (&mut self.state, end)
-            && reset_limit(batch.producer_id, batch.epoch).is_some()
-        {
-            // This is the final marker of a cutover, so no further markers are needed.
-            leader.unmarked_end = 0;
-        }
         self.epochs.assign(epoch, batch.base_offset);
         self.on_appended(time, batch, Origin::Replication, end, out);
     }

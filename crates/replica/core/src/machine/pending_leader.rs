@@ -1,4 +1,4 @@
-//! A pending leader: an elected replica whose log may be behind remote storage (docs/adr/0041).
+//! A pending leader: an elected replica whose log may be behind remote storage (docs/adr/0090).
 //!
 //! After a crash, an unclean election or a restore of old disks, remote storage can have records beyond the
 //! end of the elected log. If that replica served clients, a write would reuse the offsets of remote records,
@@ -8,8 +8,8 @@
 //! 2. If so, the replica becomes a pending leader, which serves nothing. It is represented as a follower
 //!    whose leader is its own broker.
 //! 3. Tiered storage compares a [`PendingLeaderLog`] with the remote segments. A log that is behind is
-//!    discarded and continues after them, or is restored from a backup. A log that has lost its oldest local
-//!    segments can get the remote records attached in front of it.
+//!    discarded and continues after them. A log that has lost its oldest local segments can get the remote
+//!    records attached in front of it.
 //! 4. `Event::Lead` makes the replica the leader.
 //!
 //! A *remote prefix* describes the records that are only in remote storage: their offsets, leader epochs and
@@ -28,7 +28,7 @@ pub enum RemoteCheckReason {
     /// The log was closed cleanly, or its partition was just added. Nothing indicates a loss, but an outdated
     /// disk or outdated metadata would look the same.
     Unchecked,
-    /// The log or the metadata shows signs of a loss, so the replica waits until remote storage responds.
+    /// The log or the metadata shows signs of a loss, so all remote segments are compared with it.
     Loss,
 }
 
@@ -169,12 +169,6 @@ impl Partition {
     pub(super) fn on_behind_remote(&self, prefix: Box<RemotePrefix>, out: &mut Effects) {
         if self.pending_leader_epoch().is_some() {
             out.start_from = Some(prefix);
-        }
-    }
-
-    pub(super) fn on_restored(&mut self, log_start: Offset, out: &mut Effects) {
-        if self.pending_leader_epoch().is_some() {
-            self.on_leader_progress(self.log_end, log_start, out);
         }
     }
 }

@@ -138,13 +138,6 @@ impl Partition {
         }
         self.loss = Some(Box::new(LogLoss::End));
         out.store_loss = true;
-        if self.leader().is_some() && !self.leads_mirror() {
-            // This leader has truncated a mirrored partition at its gap while the mirror is stopping, so the
-            // lost records will not be fetched again, and the log counts as complete. The truncation has also
-            // removed the leader's epoch, which must begin again.
-            self.begin_epoch(out);
-            self.mark_caught_up(out);
-        }
     }
 
     /// Handles the attempt to give all batches after the gap of a salvaged log this leader's epoch.

@@ -29,7 +29,7 @@ pub(crate) fn retry(dir: &Dir, registry: &ReplicaRegistry) {
     dir.store_retry.retry_unless(synced.is_ok());
     match synced {
         Ok(()) => registry.each_in(dir, |replica| {
-            dir.store_retry.retry_unless(replica.persist_loss_flag() && replica.restore_cutover_markers())
+            dir.store_retry.retry_unless(replica.persist_loss_flag() && replica.write_cutover_markers())
         }),
         // The flag is set again, so the next run retries. Passing a full disk to `dir.fail` would wake this
         // thread at once, and cause a busy loop.

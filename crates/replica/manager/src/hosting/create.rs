@@ -24,7 +24,7 @@ use ottla_metrics::Traffic;
 use ottla_replica_core::{Partition, hosting::FutureLogAction};
 use ottla_storage::Log;
 use ottla_storage_core::{LeaderEpochs, recovery::LogLoss};
-use ottla_types::{ErrorCode, TopicId, TopicPartition, TopicPartitionId};
+use ottla_types::{ErrorCode, REMOTE_METADATA_TOPIC, TopicId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
 use super::Hosting;
@@ -95,6 +95,11 @@ impl Hosting {
         )
         .with_remote_start(log.remote_start())
         .after_restart(self.is_first_image && !dir.storage.was_clean(), loss);
+        // Segments that were deleted by hand from a log without a checkpoint look like remote ones. A topic
+        // can also seem untiered because the metadata is outdated, so skipping them needs more evidence.
+        let never_tiers =
+            registry.remote.get().is_none() && registry.image().topic(REMOTE_METADATA_TOPIC).is_none();
+        let has_no_remote_records = !settings.wants_tiering && (log.is_from_kafka() || never_tiers);
         let settings = Arc::clone(settings);
         let clock = Arc::clone(&registry.clock);
         let remote = Arc::clone(&registry.remote);
@@ -113,6 +118,9 @@ impl Hosting {
         }
         // `false`: a new replica has no previous settings in which it was tiered.
         replica.drop_remote_if_switched_off(false);
+        if has_no_remote_records {
+            replica.start_at_first_segment();
+        }
         if let Some(future) = future {
             moves.begin(&replica, future);
         }

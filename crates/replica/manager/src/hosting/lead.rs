@@ -1,10 +1,9 @@
 //! Makes a replica the leader when a metadata image shows that it is elected.
 //!
-//! After a crash, an unclean election or a restore of old disks, remote storage (tiered segments or a backup)
-//! can have records beyond the end of the local log, whose offsets a new leader would reuse. If that is
-//! possible, the replica first becomes a *pending leader*, which serves nothing. The tiered storage manager
-//! picks it up, compares its log with remote storage, and then calls `activate_pending_leader`. All other
-//! replicas lead at once.
+//! After a crash, an unclean election or a restore of old disks, remote storage can have records beyond the
+//! end of a tiered log, whose offsets a new leader would reuse. If that is possible, the replica first
+//! becomes a *pending leader*, which serves nothing. The tiered storage manager picks it up, compares its log
+//! with remote storage, and then calls `activate_pending_leader`. All other replicas lead at once.
 
 use std::sync::Arc;
 
@@ -40,11 +39,10 @@ impl Hosting {
         assigned: &Assigned,
         term: LeaderTerm,
     ) {
-        let has_backup =
-            replica.is_backed_up() && self.components.registry.config().remote.backup_interval_ms >= 0;
         let may_be_tiered = replica.tiering().is_some()
-            || (self.untiered_with_remote_data.contains(&replica.topic_id) && replica.ignores_bucket());
-        let has_remote = (has_backup || may_be_tiered) && replica.remote().is_some();
+            || (self.untiered_with_remote_data.contains(&replica.topic_id)
+                && !replica.discards_remote_records());
+        let has_remote = may_be_tiered && replica.remote().is_some();
         let is_added = self.changes.added.contains(&replica.id());
         let Some(check_reason) =
             replica.with(|state| state.partition.remote_check_reason(&term, has_remote, is_added))
@@ -83,7 +81,7 @@ impl Hosting {
     /// Makes a replica the leader, and starts the work that follows an election.
     ///
     /// If the replica had lost records, it stores that the election has cleared this state. If the partition
-    /// was once mirrored, it rewrites any lost abort markers from the end of the mirroring. Both writes are
+    /// was once mirrored, it aborts the transactions that the source has left open. Both writes are
     /// retried if they fail. If a reassignment is about to remove other replicas, it requests a scrub, which
     /// verifies the checksums of this log first.
     fn lead(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
@@ -91,7 +89,7 @@ impl Hosting {
         if replica.on(Event::Lead(term)) {
             self.changes.proposing.push(replica.id());
         }
-        let is_stored = replica.persist_loss_flag() && replica.restore_cutover_markers();
+        let is_stored = replica.persist_loss_flag() && replica.write_cutover_markers();
         if !is_stored && !replica.location().dir.is_offline() {
             self.changes.unstored.push(Arc::clone(replica));
         }

@@ -1,7 +1,8 @@
 //! Removes the replicas that the image no longer places on this broker.
 //!
 //! A log is deleted only if the image shows that its topic was deleted or its partition was reassigned.
-//! Otherwise the metadata may have been rolled back, so the log is kept as a stray directory.
+//! Otherwise the metadata may have been rolled back, so the log is kept as a stray directory. So is the log of
+//! a topic that a mirror has set aside.
 
 use std::sync::Arc;
 
@@ -15,6 +16,8 @@ use crate::{HostedTopic, Replica, log_dirs::Dir, replication::fetcher::FollowedL
 fn dispose(reason: RemovalReason, dir: &Dir, log: Log) {
     if reason.deletes_log() {
         dir.remove(log);
+    } else if reason == RemovalReason::SetAside {
+        keep_as_stray(dir, log, "its topic was set aside, and its mirror copies it anew");
     } else {
         keep_as_stray(dir, log, "the metadata lacks this replica, but shows no deletion or reassignment");
     }

@@ -190,8 +190,7 @@ impl Syncer {
         }
     }
 
-    /// Fails the pending acknowledgements of a log, because its disk hangs or a mirror truncates it. The sync
-    /// itself is not canceled.
+    /// Fails the pending acknowledgements of a log, because its disk hangs. The sync itself is not canceled.
     pub(crate) fn fail_waiting(&self, log: &Arc<LogReader>) {
         let queue = self.shared.queue.lock();
         let waiters = queue.logs.get(&address(log)).into_iter().flat_map(|log| &log.waiters);

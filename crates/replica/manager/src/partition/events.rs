@@ -60,6 +60,7 @@ impl Replica {
             // Leading clears the data loss flag. Nothing may be committed until that is durable, or the next
             // startup would treat the log as incomplete.
             state.partition.await_store();
+            self.has_led_with_loss.store(true, Ordering::Release);
         }
         state.partition.on(self.clock.ticks(), event, &mut effects);
         self.perform(state, &mut effects);
@@ -240,18 +241,7 @@ impl ReplicaLog for DiskLog<'_> {
         let name = &self.replica.name;
         let before = partition.log_end();
         let high_watermark = partition.high_watermark();
-        if partition.gap().is_some() && end < before {
-            // The leader of a mirrored partition truncates a salvaged log at its gap, and fetches the rest
-            // from the source cluster again. Keep a copy of the removed records, because the source may have
-            // deleted them.
-            let dir = &self.replica.location().dir;
-            let kept = dir.activity.run_long(|| self.log.keep_segments(end..Offset::MAX));
-            let path = kept.inspect_err(|error| self.replica.handle_storage_error(error)).ok()?;
-            tracing::warn!(
-                "{name} ends at its gap at offset {end}. The later records are preserved in {}",
-                path.display()
-            );
-        } else if end < before {
+        if end < before {
             // The logs may diverge only by an epoch without records, in which case there is nothing to
             // report.
             tracing::info!("{name}: truncated from {before} to {end}: the leader's history differs");

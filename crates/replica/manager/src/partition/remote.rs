@@ -7,19 +7,17 @@
 //! it, since the bucket may also have segments of a history that an unclean election has discarded.
 //!
 //! The child modules are the opposite direction, in which tiered storage calls the replica: `upload` provides
-//! the leader's segments, and `pending_leader` and `restore` repair the log of a newly elected replica from
-//! the bucket.
+//! the leader's segments, and `pending_leader` repairs the log of a newly elected replica from the bucket.
 //!
 //! No call blocks on object storage. A call that needs a download starts it and returns [`Poll::Pending`].
 //! When the download completes, the replica's long polls are woken, and the caller tries again.
 
 pub(crate) mod pending_leader;
-mod restore;
 mod upload;
 
 use std::{
     ops::Range,
-    sync::{Arc, OnceLock, Weak},
+    sync::{Arc, OnceLock, Weak, atomic::Ordering},
     task::Poll,
 };
 
@@ -27,7 +25,9 @@ use bytes::Bytes;
 use ottla_config::TopicTiering;
 use ottla_replica_core::PartitionView;
 use ottla_storage_core::{AbortedTransaction, LeaderEpochs, Lineage, RemotePrefix};
-use ottla_types::{ErrorCode, LeaderEpoch, Offset, REMOTE_METADATA_TOPIC, is_internal_topic};
+use ottla_types::{
+    ErrorCode, LeaderEpoch, Offset, REMOTE_METADATA_TOPIC, is_internal_topic, is_protected_topic,
+};
 use smallvec::SmallVec;
 
 pub use self::upload::{LeaderLog, SegmentUpload};
@@ -45,8 +45,11 @@ pub trait RemoteLogs: Send + Sync + 'static {
     /// remaining segments, after which retention runs again.
     fn verified_end(&self, replica: &Replica, log: &Lineage, wanted: Offset) -> Offset;
 
-    /// True while retention must skip compacted logs, because the cluster was recently restored from the
-    /// bucket, and consumers may not have resumed reading yet.
+    /// True if remote segments have records at or after the log start, or if they are not known yet.
+    fn has_records(&self, replica: &Replica, log_start: Offset) -> bool;
+
+    /// True while retention must skip tiered and compacted logs, because the cluster was recently restored
+    /// from the bucket, and consumers may not have resumed reading yet.
     fn is_retention_paused_after_restore(&self) -> bool;
 
     /// Reads verified batches, from the one that contains the first offset.
@@ -128,11 +131,28 @@ impl Replica {
         (!is_internal()).then_some(tiering)
     }
 
-    /// True if the partition is neither tiered nor backed up (as compacted topics are), and its settings do
-    /// not ask for the deletion of remote records either.
+    /// True if leaders back up this partition when the cluster has a bucket.
     #[must_use]
-    pub fn ignores_bucket(&self) -> bool {
-        self.tiering().is_none() && !self.is_backed_up() && !self.settings.load().deletes_remote_on_disable
+    pub fn is_backed_up(&self) -> bool {
+        self.settings.load().cleanup_compact && !is_protected_topic(&self.name.topic)
+    }
+
+    /// True if this replica was elected with lost records since the last call to
+    /// [`forget_loss_as_leader`](Self::forget_loss_as_leader). Its backup may have their only copy.
+    #[must_use]
+    pub fn has_led_with_loss(&self) -> bool {
+        self.has_led_with_loss.load(Ordering::Acquire)
+    }
+
+    /// Records that the backup from before the loss is protected from deletion.
+    pub fn forget_loss_as_leader(&self) {
+        self.has_led_with_loss.store(false, Ordering::Release);
+    }
+
+    /// True if the topic's settings disable tiering, and ask for the deletion of the remote records.
+    #[must_use]
+    pub fn discards_remote_records(&self) -> bool {
+        self.tiering().is_none() && self.settings.load().deletes_remote_on_disable
     }
 
     pub(crate) fn remote(&self) -> Option<Arc<dyn RemoteLogs>> {
@@ -150,6 +170,18 @@ impl Replica {
             self.remote().is_some(),
         ) {
             self.wake(self.with(|state| self.advance_log_start(state, view.local_start)));
+        }
+    }
+
+    /// Moves the log start offset of a log without remote records to its first segment, as Kafka does.
+    pub(crate) fn start_at_first_segment(&self) {
+        let PartitionView { log_start, local_start, .. } = self.view();
+        if log_start < local_start {
+            tracing::warn!(
+                "{} is not tiered and has no segments before offset {local_start}, so it starts there",
+                self.name
+            );
+            self.wake(self.with(|state| self.advance_log_start(state, local_start)));
         }
     }
 

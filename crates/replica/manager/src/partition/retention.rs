@@ -3,7 +3,8 @@
 //! Old segments leave the disk in two ways. They *expire* under `retention.ms` or `retention.bytes`, which
 //! advances the log start offset. With tiered storage, they are *offloaded* under the local retention limits,
 //! which advances only the local log start offset, because the records stay readable in remote storage. While
-//! uploads are enabled, this file only offloads, and tiered storage expires the records.
+//! uploads are enabled, this file only offloads, and tiered storage expires the records. Otherwise, it
+//! expires local records only after tiered storage has expired all older ones.
 //!
 //! The periodic retention job of a log directory runs each step for all its logs before it begins the next,
 //! so that one sync covers the new start offsets of all of them:
@@ -69,10 +70,8 @@ impl Replica {
         }
         let partition = &state.partition;
         let log = partition.stored_log(&segments);
-        let settings = self.settings.load();
-        let is_retention_paused = settings.cleanup_compact
-            && self.remote().is_some_and(|it| it.is_retention_paused_after_restore());
-        let mut limits = if is_retention_paused { RetentionLimits::NONE } else { limits(&settings) };
+        let mut limits =
+            if self.begins_in_remote_storage() { RetentionLimits::NONE } else { self.retention_limits() };
         let action = match self.tiering().filter(|tiering| tiering.uploads_enabled) {
             Some(tiering) => {
                 limits =
@@ -90,6 +89,25 @@ impl Replica {
         action.or_else(|| {
             log.blocked_by_future_timestamp(limits, now).copied().map(RetentionAction::FutureTimestamp)
         })
+    }
+
+    /// Returns the retention limits of the whole log that apply now.
+    pub(crate) fn retention_limits(&self) -> RetentionLimits {
+        let settings = self.settings.load();
+        let is_paused = (settings.cleanup_compact || settings.tiering.is_some())
+            && self.remote().is_some_and(|it| it.is_retention_paused_after_restore());
+        if is_paused { RetentionLimits::NONE } else { limits(&settings) }
+    }
+
+    /// True if the oldest records are only in remote storage. The age and size of local segments say nothing
+    /// about them, so the expiry of those segments must not move the log start past them.
+    fn begins_in_remote_storage(&self) -> bool {
+        let view = self.view();
+        // Tiering was turned off with the consent to delete the remote records.
+        let are_dropped = self.tiering().is_none() && self.settings.load().deletes_remote_on_disable;
+        view.log_start < view.local_start
+            && !are_dropped
+            && self.remote().is_some_and(|it| it.has_records(self, view.log_start))
     }
 
     /// Returns the segments to offload: those that are past the local retention limits and whose uploads this
@@ -192,9 +210,9 @@ impl Replica {
     }
 }
 
-/// Returns the topic's retention limits, which apply only if its `cleanup.policy` includes `delete`.
+/// Returns the topic's retention limits, if [they apply](TopicConfig::has_retention).
 pub(crate) fn limits(topic: &TopicConfig) -> RetentionLimits {
-    if topic.cleanup_delete {
+    if topic.has_retention() {
         RetentionLimits { ms: topic.retention_ms, bytes: topic.retention_bytes }
     } else {
         RetentionLimits::NONE

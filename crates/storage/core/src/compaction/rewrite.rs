@@ -19,7 +19,7 @@ use ottla_records::{BatchError, BatchFilter, BatchHeader, FilterCounts, RecordVi
 use ottla_types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId};
 
 use super::{KeyHash, OffsetMap, transactions::Transactions};
-use crate::{AbortedTransaction, ProducerTable, TransactionOutcome, reset_limit};
+use crate::{AbortedTransaction, ProducerTable, TransactionOutcome};
 
 /// The last record of a producer. Compaction retains its batch, because the producer's sequence and epoch are
 /// rebuilt from it during startup.
@@ -349,12 +349,6 @@ impl Cleaning {
     fn is_obsolete_marker(&mut self, header: &BatchHeader, payload: &[u8]) -> Result<bool, BatchError> {
         if header.records_count == 0 {
             return Ok(true);
-        }
-        // A producer reset marker is a special abort marker that makes replicas forget all producers below
-        // some id, at the cutover of a mirror topic. It never becomes obsolete, because batches of those
-        // producers can stay in the log forever.
-        if reset_limit(header.producer_id, header.producer_epoch).is_some() {
-            return Ok(false);
         }
         let mut first_key: Option<[u8; 4]> = None;
         let read_key = |record: &RecordView<'_>| {

@@ -38,6 +38,13 @@ impl Log {
         self.reader.state.read().remote_start
     }
 
+    /// True if startup has taken the log over from Kafka, and has therefore only inferred the
+    /// [remote start](Self::remote_start).
+    #[must_use]
+    pub fn is_from_kafka(&self) -> bool {
+        self.reader.state.read().is_from_kafka
+    }
+
     /// Deletes the records before `offset`, local and remote ones. Does nothing if there are none.
     /// `producers` is the owner's snapshot of the producers before `offset`.
     ///

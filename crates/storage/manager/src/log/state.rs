@@ -204,6 +204,8 @@ pub(crate) struct LogState {
     /// For a tiered log, the first offset in remote storage; `log_start` is the first one on the local disk.
     /// `epochs` also covers the records between the two.
     pub(crate) remote_start: Option<Offset>,
+    /// True if startup has found that Kafka used the log last.
+    pub(crate) is_from_kafka: bool,
     pub(crate) log_end: Offset,
     /// Segments in ascending order. There is always at least one, and the last one is active.
     pub(crate) segments: Vec<Segment>,
@@ -261,6 +263,7 @@ impl LogState {
         Self {
             log_start: offset,
             remote_start: None,
+            is_from_kafka: false,
             log_end: offset,
             segments: vec![Segment::new(offset, created)],
             index: Index::default(),

@@ -318,6 +318,7 @@ fn state_after_truncation(old_state: &mut LogState, point: TruncationPoint, offs
     LogState {
         log_start: old_state.log_start.min(offset),
         remote_start: if old_state.log_start <= offset { old_state.remote_start } else { None },
+        is_from_kafka: false,
         log_end: offset,
         segments,
         index: point.index,

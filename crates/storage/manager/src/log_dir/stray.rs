@@ -1,8 +1,7 @@
 //! Preserves segments that may hold the only copy of their records in `-stray` directories, which startup
 //! never deletes.
 //!
-//! [`Log::keep_segments`] saves a range of segments for the operator, for example before a mirror truncates
-//! records that its source cluster may no longer have.
+//! [`Log::keep_segments`] saves the oldest segments for the operator.
 //!
 //! [`Log::move_segments_to_stray`] prepares a *resync*, in which a replica that has lost records discards its
 //! log and replicates it again from the leader. The leader may turn out to lack some of the discarded
@@ -18,7 +17,6 @@
 
 use std::{
     fs,
-    ops::Range,
     path::{Path, PathBuf},
 };
 
@@ -112,24 +110,17 @@ impl Log {
         Ok(path)
     }
 
-    /// Preserves the segments that overlap `offsets` in a new `-stray` directory, and returns its path.
-    /// Segments that begin after the first offset are hard-linked instead of copied, so the log may delete
-    /// them but must not truncate them.
+    /// Preserves the segments that begin before `end` in a new `-stray` directory, and returns its path. They
+    /// are hard-linked if possible, so the log may delete them but must not truncate them.
     ///
     /// # Errors
     /// [`StorageError`] if the disk fails or is full.
-    pub fn keep_segments(&self, offsets: Range<Offset>) -> Result<PathBuf, StorageError> {
+    pub fn keep_segments(&self, end: Offset) -> Result<PathBuf, StorageError> {
         let shared = &self.reader.shared;
         let files = list_segments(&self.reader.path())?;
-        let ends = files.iter().skip(1).map(|next| next.base).chain([Offset::MAX]);
         let stray = self.create_stray()?;
-        let mut overlapping =
-            files.iter().zip(ends).filter(|(file, end)| file.base < offsets.end && offsets.start < *end);
-        overlapping
-            .try_for_each(|(file, _)| {
-                // The segment that contains the first offset is copied, because the log may truncate it.
-                keep(&file.path, &stray.join(names::segment(file.base)), file.base > offsets.start)
-            })
+        let mut kept = files.iter().filter(|file| file.base < end);
+        kept.try_for_each(|file| keep(&file.path, &stray.join(names::segment(file.base))))
             .and_then(|()| text::sync_path(&stray))
             .and_then(|()| text::sync_path(&shared.path))
             .inspect_err(|_| drop(fs::remove_dir_all(&stray)))?;
@@ -149,7 +140,7 @@ impl Log {
         let mut stray = None;
         if size > 0 {
             check_free_space(&shared.path, size)?;
-            let path = stray.insert(self.keep_segments(Offset::MIN..Offset::MAX)?);
+            let path = stray.insert(self.keep_segments(Offset::MAX)?);
             let EpochEnd { epoch, end_offset } = self.reader.state.read().end_of_files();
             let contents =
                 format!("{} {} {epoch} {end_offset}\n", self.topic_id(), self.partition().partition);
@@ -180,10 +171,9 @@ impl Log {
     }
 }
 
-/// Creates a hard link to a file. Copies the file instead if the log will modify it, or if the file system
-/// does not support hard links.
-fn keep(from: &Path, to: &Path, may_share: bool) -> Result<(), StorageError> {
-    if !may_share || fs::hard_link(from, to).is_err() {
+/// Creates a hard link to a file, or a copy if the file system does not support hard links.
+fn keep(from: &Path, to: &Path) -> Result<(), StorageError> {
+    if fs::hard_link(from, to).is_err() {
         check_free_space(
             from,
             fs::metadata(from).map_err(StorageError::io("read the size of", from))?.len(),

@@ -206,6 +206,7 @@ pub(crate) fn examine(
     restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_batch_of_epoch, &mut state)?;
     state.epochs_changed |= restored_end > 0;
     state.snapshots = ProducerSnapshots::default();
+    state.is_from_kafka = listing.newest_kafka_index >= state.segments.last().map(|active| active.base);
     let lost_from = plan.lost_start.as_ref().map(|lost| lost.start);
     let examined = ExaminedLog {
         new_start: restore_remote(

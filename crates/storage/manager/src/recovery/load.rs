@@ -311,7 +311,7 @@ pub(crate) fn finish(
 /// Preserves the segments that an operator has restored by hard-linking them into a `-stray` directory.
 /// Retention may be about to delete them, and so does a follower whose leader no longer has them.
 fn preserve_restored_segments(log: &Log, end: Offset) -> Result<(), StorageError> {
-    let path = log.keep_segments(Offset::MIN..end)?;
+    let path = log.keep_segments(end)?;
     tracing::warn!(
         "{} has its records before offset {end} again. Because retention or its leader may delete them, the \
          restored files are also kept in {}. Delete that directory when you no longer need it",

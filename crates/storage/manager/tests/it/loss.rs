@@ -467,8 +467,8 @@ fn reports_a_removed_directory_until_it_is_forgotten() {
 fn serves_kept_batches_when_the_topic_is_the_same() {
     let files = TestDir::new();
     let (dir, mut log) = create(&files);
-    log.keep_segments(4..Offset::MAX).expect("keeps");
-    log.truncate_to(4).expect("truncates");
+    log.keep_segments(Offset::MAX).expect("keeps");
+    log.truncate_fully_and_start_at(4).expect("truncates");
     for offset in [4, 7] {
         assert_eq!(log.reader().read_unconfirmed(offset, 1), Some(simple(offset, 1000).to_bytes()));
     }

@@ -10,7 +10,8 @@
 //! 1. If a *check* is due, it lists the partition's objects to find the series to continue, reads one chunk
 //!    back to detect corruption, and collects the obsolete chunks for the task to delete. Checks run in
 //!    rounds 1, 2, 4 and so on up to 64, and then every 64 rounds.
-//! 2. It compares the series with the log, and decides whether to continue it or to begin a new one.
+//! 2. It compares the series with the log, and decides whether to continue it or to begin a new one. If the
+//!    log has lost records, the old series may have their only copy, and is protected from deletion.
 //! 3. It writes at most one chunk.
 //!
 //! Only one cluster at a time, the bucket's *owner*, may write to it. The *generation* is a number that grows
@@ -18,9 +19,10 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ottla_bucket::Bucket;
 use ottla_net::blocking::block_in_place;
-use ottla_replica_manager::Replica;
+use ottla_replica_manager::{Replica, TombstoneGuard};
 use ottla_tiered_core::{
     backup::{
         chunk::{ChunkName, SeriesId, directory},
@@ -32,7 +34,8 @@ use ottla_tiered_core::{
 use ottla_types::{LeaderEpoch, Millis, TopicPartitionId};
 use tracing::{debug, warn};
 
-use super::{CompactedDependencies, find_series, restore::download, source};
+use super::{find_series, restore::download, source};
+use crate::BackupDependencies;
 
 /// Number of rounds between two checks of the backup's objects. The first checks are more frequent, because
 /// the previous leader may still be writing.
@@ -57,6 +60,10 @@ pub(super) struct PartitionBackup {
     generation: Generation,
     /// The series that can be continued. `None` if the next chunk must begin a new series.
     open_series: Option<SeriesSummary>,
+    /// The series whose initial copy of the log this leader has begun and not finished. Compaction keeps all
+    /// tombstones meanwhile, so that the copy cannot get a value but miss its deletion, however long it
+    /// takes.
+    initial_copy: Option<(SeriesId, TombstoneGuard)>,
     /// Number of the next series.
     next_number: u32,
     /// A series with a corrupt or missing chunk, which must not be continued.
@@ -65,6 +72,9 @@ pub(super) struct PartitionBackup {
     pub(super) obsolete: Vec<ChunkName>,
     rounds: u64,
     is_check_due: bool,
+    /// True if the first check has found this leader's epoch in the backup, so that the disks are old copies
+    /// and equal epochs do not prove equal records. `None` before that check.
+    reuses_epoch: Option<bool>,
     /// Chooses the chunk that the next check reads back.
     read_back_index: usize,
 }
@@ -78,11 +88,13 @@ impl PartitionBackup {
             replica,
             generation,
             open_series: None,
+            initial_copy: None,
             next_number: 0,
             corrupt: None,
             obsolete: Vec::new(),
             rounds: 0,
             is_check_due: true,
+            reuses_epoch: None,
             read_back_index: now.0.unsigned_abs() as usize,
         }
     }
@@ -98,6 +110,14 @@ impl PartitionBackup {
         view.is_leader && view.leader_epoch == self.epoch
     }
 
+    /// Forgets the contents of the bucket, because another broker or cluster may have changed them.
+    pub(super) fn require_check(&mut self) {
+        self.is_check_due = true;
+        self.obsolete.clear();
+        // An outage of object storage must not hold back compaction.
+        self.initial_copy = None;
+    }
+
     /// Counts a round, and schedules a check if one is due.
     pub(super) fn begin_round(&mut self) {
         self.rounds += 1;
@@ -108,7 +128,7 @@ impl PartitionBackup {
     ///
     /// # Errors
     /// A message with the remedy.
-    pub(super) async fn advance(&mut self, deps: &CompactedDependencies) -> Result<bool, String> {
+    pub(super) async fn advance(&mut self, deps: &BackupDependencies) -> Result<bool, String> {
         let now = deps.tiering.owner().store_now().ok_or("the bucket's time is not known yet")?;
         // Store the topic's description (an object with its name and configs) first. A restore needs it to
         // recreate a topic that is not in the metadata backup yet.
@@ -118,26 +138,38 @@ impl PartitionBackup {
             self.is_check_due = false;
         }
         let log = block_in_place(|| self.log_state())?;
+        let has_loss = self.reuses_epoch == Some(true) || self.replica.has_led_with_loss();
         match self.open_series.map_or(BackupStep::Renew, |open_series| open_series.next_step(&log, now)) {
-            BackupStep::UpToDate => return Ok(true),
-            BackupStep::Continue => {}
-            BackupStep::Renew => self.open_series = None,
-            BackupStep::RenewAfterLoss => {
-                warn!(
-                    "{} has lost records that are in its backup, so a new backup is started. The old one is \
-                     in {}",
-                    self.replica.name(),
-                    directory(deps.tiering.bucket().prefix(), self.replica.id())
-                );
-                self.open_series = None;
-            }
             BackupStep::Preserve => {
-                return Err("the partition has lost all records, so its backup is left as it is. Restart \
-                            this broker to get them back, before clients write new ones"
+                return Err("the partition has lost all records, so its backup is left as it is. Copy them \
+                            from a restore test"
                     .into());
             }
+            step if has_loss || step == BackupStep::RenewAfterLoss => self.keep_series(deps).await?,
+            BackupStep::UpToDate => return Ok(true),
+            BackupStep::Continue => {}
+            BackupStep::Renew | BackupStep::RenewAfterLoss => self.open_series = None,
         }
-        self.write(deps, &log, now).await
+        let is_up_to_date = self.write(deps, &log, now).await?;
+        self.reuses_epoch = Some(false);
+        self.replica.forget_loss_as_leader();
+        Ok(is_up_to_date)
+    }
+
+    /// Ends the open series, and protects it from deletion if it has records.
+    async fn keep_series(&mut self, deps: &BackupDependencies) -> Result<(), String> {
+        let bucket = deps.tiering.bucket();
+        if let Some(last) = self.open_series.map(|it| it.last).filter(|last| last.log_start < last.end) {
+            let marker = last.series.keep_marker(&directory(bucket.prefix(), self.replica.id()));
+            bucket.put(&marker, Bytes::new()).await?;
+            warn!(
+                "{} has lost records that may be in its backup, so that backup is kept. Read them in a restore \
+                 test with --with-deleted, and then delete {marker}",
+                self.replica.name()
+            );
+        }
+        self.open_series = None;
+        Ok(())
     }
 
     fn log_state(&self) -> Result<LogState, String> {
@@ -150,12 +182,13 @@ impl PartitionBackup {
     /// chunk reaches the last stable offset.
     async fn write(
         &mut self,
-        deps: &CompactedDependencies,
+        deps: &BackupDependencies,
         log: &LogState,
         now: Millis,
     ) -> Result<bool, String> {
         let last = self.open_series.map(|open_series| open_series.last);
         let from = last.map_or(log.lineage.log_start, |last| last.end);
+        let guard = last.is_none().then(|| self.replica.keep_tombstones());
         let _memory = deps.tiering.bucket().reserve(source::chunk_memory(log.size)).await;
         let contents = block_in_place(|| source::read(&self.replica, from..log.last_stable_offset)).map_err(
             |error| format!("the log cannot be read from offset {from} ({error}). Check the disk"),
@@ -167,14 +200,12 @@ impl PartitionBackup {
         // broker's clock if it is later.
         let latest = now.max(deps.clock.wall());
         let retention_ms = self.replica.settings().delete_retention_ms;
-        // If the series has fallen behind by about `delete.retention.ms`, compaction may have removed
-        // tombstones that were never backed up, and a restore would bring their keys back. Drop the series,
-        // so that the next call begins a new one.
-        if contents.is_compacted
-            && self
-                .open_series
-                .is_some_and(|open_series| open_series.may_miss_tombstones(retention_ms, latest))
-        {
+        // If the series has fallen behind by about `delete.retention.ms`, or its initial copy was
+        // interrupted, compaction may have removed tombstones that were never backed up, and a restore would
+        // bring their keys back. Drop the series, so that the next call begins a new one.
+        let is_guarded = self.initial_copy.as_ref().map(|(id, _)| *id) == last.map(|last| last.series);
+        let may_miss = self.open_series.is_some_and(|it| it.may_miss_tombstones(retention_ms, latest));
+        if contents.is_compacted && may_miss && !is_guarded {
             self.open_series = None;
             return Ok(false);
         }
@@ -194,9 +225,11 @@ impl PartitionBackup {
         let path = chunk.path(bucket.prefix(), self.replica.id());
         let object = chunk.encode(self.replica.id(), contents.batches);
         let size = object.len() as u64;
-        bucket.put(&path, object).await.map_err(|error| error.to_string())?;
+        bucket.put(&path, object).await?;
         debug!("Backed up {size} bytes of {} in {path}", self.replica.name());
-        deps.counts.bytes.add(size);
+        deps.counts.compacted_bytes.add(size);
+        let initial_copy = guard.map(|guard| (chunk.series, guard)).or(self.initial_copy.take());
+        self.initial_copy = initial_copy.filter(|(id, _)| *id == chunk.series && !chunk.is_restore_point);
         self.next_number = chunk.series.number.saturating_add(1);
         self.open_series =
             Some(SeriesSummary::with_chunk(self.open_series, &StoredChunk { chunk, size, modified: now }));
@@ -204,11 +237,13 @@ impl PartitionBackup {
     }
 
     /// Finds the series to continue, and the obsolete chunks.
-    async fn check(&mut self, deps: &CompactedDependencies, now: Millis) -> Result<(), String> {
+    async fn check(&mut self, deps: &BackupDependencies, now: Millis) -> Result<(), String> {
         let bucket = deps.tiering.bucket();
         let directory = directory(bucket.prefix(), self.replica.id());
-        let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
+        let listed = bucket.list(&directory).await?;
         let all_series = find_series(&directory, &listed);
+        let mut newest_chunks = all_series.last().into_iter().flat_map(|series| &series.all);
+        self.reuses_epoch.get_or_insert_with(|| newest_chunks.any(|it| it.chunk.last_epoch >= self.epoch));
         self.open_series = None;
         // A previous owner of the bucket may still be writing to its series, so a series is only continued in
         // the generation that began it.
@@ -224,7 +259,7 @@ impl PartitionBackup {
                 "Rewriting the backup of {}, because {corruption}. Check the object store",
                 self.replica.name()
             );
-            deps.counts.errors.add(1);
+            deps.counts.compacted_errors.add(1);
             self.corrupt = Some(newest.id);
             return Ok(());
         }
@@ -236,7 +271,7 @@ impl PartitionBackup {
                 && let Err(why) = check_format(bucket, self.replica.id(), series).await
             {
                 warn!("Cannot delete old chunks of the backup of {}: {why}", self.replica.name());
-                deps.counts.errors.add(1);
+                deps.counts.compacted_errors.add(1);
                 obsolete.retain(|chunk| chunk.series != series.id);
             }
         }
@@ -248,7 +283,7 @@ impl PartitionBackup {
     /// is corrupt or missing.
     async fn find_corruption(
         &mut self,
-        deps: &CompactedDependencies,
+        deps: &BackupDependencies,
         series: &Series,
     ) -> Result<Option<String>, String> {
         if series.has_gap {

@@ -11,12 +11,8 @@
 //! 2. [`CompactedLogs::truncate_at`] drops the newest source offsets if the records that the connectors wrote
 //!    for them are lost, because the connectors would otherwise skip that input.
 //! 3. `CompactedLogs::write` downloads the chunks again, and writes them to the new logs (`write`).
-//!
-//! `pending_leader` uses the same verification in a running cluster, to restore a newly elected leader that
-//! has lost records.
 
 mod connect;
-mod pending_leader;
 mod verify;
 mod write;
 
@@ -36,7 +32,6 @@ use ottla_tiered_core::{
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition, TopicPartitionId};
 
 use self::connect::Connectors;
-pub use self::pending_leader::LeaderRestorer;
 pub(super) use self::verify::download;
 
 /// Number of partitions that are verified concurrently, and of concurrent chunk downloads for each of them.
@@ -92,13 +87,14 @@ impl CompactedLogs {
         bucket: &Bucket,
         history: &History,
         topics: &[&Topic],
+        with_deleted: bool,
         corruption: &mut Vec<String>,
     ) -> Result<Self, String> {
         let partitions = topics.iter().flat_map(|topic| topic.iter().map(move |(index, _)| (topic, index)));
         let reads = partitions.map(|(topic, partition)| async move {
             let id = TopicPartitionId { topic: topic.id, partition };
             let name = TopicPartition::new(Arc::clone(&topic.name), partition);
-            (id, VerifiedBackup::read(bucket, history, id, name).await)
+            (id, VerifiedBackup::read(bucket, history, id, name, with_deleted).await)
         });
         let mut reads = stream::iter(reads).buffered(PARALLEL);
         let mut logs = Self::default();

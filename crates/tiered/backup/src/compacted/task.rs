@@ -9,13 +9,14 @@ use std::{
 };
 
 use futures::{StreamExt as _, future::try_join_all, stream::FuturesUnordered};
-use ottla_replica_manager::{Replica, ReplicaManager};
-use ottla_service::{Task, run_while};
-use ottla_tiered_manager::Tiering;
-use ottla_types::{Clock, Millis, REMOTE_METADATA_TOPIC, TopicPartitionId, WarnEachMinute, millis};
+use ottla_replica_manager::Replica;
+use ottla_service::run_while;
+use ottla_tiered_manager::owner::DELETE_BATCH_SIZE;
+use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicPartitionId, WarnEachMinute, millis};
 use tracing::{debug, warn};
 
-use super::{CompactedCounts, leader::PartitionBackup, unused::UnusedBackupSweeper};
+use super::{leader::PartitionBackup, unused::UnusedBackupSweeper};
+use crate::BackupDependencies;
 
 /// Number of partitions that have a chunk in memory at a time. Others wait.
 const PARALLEL_CHUNKS: usize = 8;
@@ -24,26 +25,6 @@ const RETRY_MS: i64 = 5000;
 /// Time in ms for which it is tolerated that the cluster does not own the bucket. Later rounds count as
 /// errors.
 const GRACE_MS: i64 = 30_000;
-/// Number of chunks that are deleted after one confirmation of the bucket's owner.
-pub(super) const DELETE_BATCH_SIZE: usize = 100;
-
-/// The broker components that the backups of compacted topics depend on.
-pub struct CompactedDependencies {
-    /// Tiered storage, which has the bucket and knows its owner.
-    pub tiering: Arc<Tiering>,
-    /// This broker's replica manager, which also has the metadata and the configuration.
-    pub replicas: Arc<ReplicaManager>,
-    /// Counters for the metrics endpoint.
-    pub counts: Arc<CompactedCounts>,
-    /// Source of time.
-    pub clock: Arc<dyn Clock>,
-}
-
-/// Starts the task that runs a round every `ottla.remote.backup.interval.ms`. Shutdown does not wait for the
-/// bucket.
-pub fn start_compacted(deps: CompactedDependencies) -> Task {
-    Task::start("compacted-backups", run(deps))
-}
 
 type PartitionBackups = HashMap<TopicPartitionId, PartitionBackup>;
 
@@ -59,7 +40,7 @@ enum Outcome {
     Failed(String),
 }
 
-async fn run(deps: CompactedDependencies) {
+pub(crate) async fn run(deps: Arc<BackupDependencies>) {
     let interval_ms = deps.replicas.config().remote.backup_interval_ms;
     if interval_ms < 0 {
         return;
@@ -74,26 +55,24 @@ async fn run(deps: CompactedDependencies) {
         let has_session = || deps.replicas.has_session();
         // `run_while` abandons the round and returns `None` if the broker loses its controller session.
         let outcome = run_while(has_session, Box::pin(round(&deps, &mut backups, next_round))).await;
-        let outcome = outcome.unwrap_or_else(|| {
-            // Other brokers may lead by now, so the next round reads the bucket again.
-            backups.clear();
-            Outcome::NotOwner
-        });
-        if !matches!(outcome, Outcome::NotOwner) {
+        let outcome = outcome.unwrap_or(Outcome::NotOwner);
+        if matches!(outcome, Outcome::NotOwner) {
+            backups.values_mut().for_each(PartitionBackup::require_check);
+        } else {
             owned_at = deps.clock.ticks();
         }
         match outcome {
-            Outcome::Complete => deps.counts.complete_at.set(started_at.0),
+            Outcome::Complete => deps.counts.compacted_at.set(started_at.0),
             Outcome::Unfinished => {}
             Outcome::NotOwner => {
                 // A new cluster needs a moment to claim the bucket.
                 if deps.clock.ticks().since(owned_at) > interval_ms + GRACE_MS {
-                    deps.counts.errors.add(1);
+                    deps.counts.compacted_errors.add(1);
                 }
                 next_round = next_round.min(deps.clock.ticks().plus(RETRY_MS));
             }
             Outcome::Failed(why) => {
-                deps.counts.errors.add(1);
+                deps.counts.compacted_errors.add(1);
                 if warning.warns(deps.clock.ticks()) {
                     warn!("Cannot back up the compacted partition {why}");
                 }
@@ -111,15 +90,15 @@ async fn run(deps: CompactedDependencies) {
 
 /// Updates `backups` to the partitions that this broker now leads, and then brings their backups up to date.
 /// `deadline` is monotonic.
-async fn round(deps: &CompactedDependencies, backups: &mut PartitionBackups, deadline: Millis) -> Outcome {
+async fn round(deps: &BackupDependencies, backups: &mut PartitionBackups, deadline: Millis) -> Outcome {
     let mut led: Vec<Arc<Replica>> = Vec::new();
     deps.replicas.each(|replica| {
         if replica.view().is_leader && replica.is_backed_up() {
             led.push(Arc::clone(replica));
         }
     });
-    let mut previous_backups = std::mem::take(backups);
     if led.is_empty() {
+        backups.clear();
         return Outcome::Complete;
     }
     if deps.replicas.image().topic(REMOTE_METADATA_TOPIC).is_none() {
@@ -127,6 +106,7 @@ async fn round(deps: &CompactedDependencies, backups: &mut PartitionBackups, dea
         return Outcome::NotOwner;
     }
     let Ok(generation) = deps.tiering.owner().confirm().await else { return Outcome::NotOwner };
+    let mut previous_backups = std::mem::take(backups);
     for replica in led {
         let existing =
             previous_backups.remove(&replica.id()).filter(|backup| backup.is_current(&replica, generation));
@@ -140,11 +120,7 @@ async fn round(deps: &CompactedDependencies, backups: &mut PartitionBackups, dea
 
 /// Lets the partitions write one chunk at a time in round-robin order, so that a large partition does not
 /// delay the others. Each gets at least one turn.
-async fn take_turns(
-    deps: &CompactedDependencies,
-    backups: &mut PartitionBackups,
-    deadline: Millis,
-) -> Outcome {
+async fn take_turns(deps: &BackupDependencies, backups: &mut PartitionBackups, deadline: Millis) -> Outcome {
     let mut waiting: VecDeque<&mut PartitionBackup> = backups.values_mut().collect();
     let mut running = FuturesUnordered::new();
     let mut outcome = Outcome::Complete;
@@ -171,7 +147,7 @@ async fn take_turns(
 
 /// Deletes one batch of obsolete chunks, and then further batches until the monotonic `deadline`.
 async fn delete_obsolete(
-    deps: &CompactedDependencies,
+    deps: &BackupDependencies,
     backups: &mut PartitionBackups,
     deadline: Millis,
 ) -> Result<(), String> {
@@ -185,13 +161,9 @@ async fn delete_obsolete(
         if paths.is_empty() {
             return Ok(());
         }
-        deps.tiering.owner().confirm_deletions().await?;
-        let names: Vec<&str> = paths.iter().map(String::as_str).collect();
-        let mut deletions = Vec::new();
-        for batch in names.chunks(names.len().div_ceil(PARALLEL_CHUNKS)) {
-            deletions.push(bucket.delete(batch));
-        }
-        try_join_all(deletions).await.map_err(|error| error.to_string())?;
+        let shares = paths.chunks(paths.len().div_ceil(PARALLEL_CHUNKS));
+        let deletions: Vec<_> = shares.map(|names| deps.tiering.owner().delete(names)).collect();
+        try_join_all(deletions).await?;
         if deps.clock.ticks() >= deadline {
             return Ok(());
         }

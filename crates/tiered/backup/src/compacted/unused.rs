@@ -19,7 +19,8 @@ use ottla_tiered_core::{
 use ottla_types::TopicPartitionId;
 use tracing::info;
 
-use super::{CompactedDependencies, find_series, leader::check_format, task::DELETE_BATCH_SIZE};
+use super::{find_series, leader::check_format};
+use crate::BackupDependencies;
 
 /// Number of rounds between two searches for unused backups.
 const SEARCH_ROUNDS: u64 = 32;
@@ -33,7 +34,7 @@ pub(super) struct UnusedBackupSweeper {
 
 impl UnusedBackupSweeper {
     /// Counts a round, and periodically deletes the unused backups of the partitions that this broker leads.
-    pub(super) async fn sweep(&mut self, deps: &CompactedDependencies) -> Result<(), String> {
+    pub(super) async fn sweep(&mut self, deps: &BackupDependencies) -> Result<(), String> {
         let owner = deps.tiering.owner();
         self.rounds += 1;
         if !self.rounds.is_multiple_of(SEARCH_ROUNDS) || owner.generation().is_none() {
@@ -43,7 +44,9 @@ impl UnusedBackupSweeper {
         let grace =
             GracePeriod { ms: deps.replicas.config().remote.delete_grace_ms, store_now: owner.store_now() };
         for id in self.since.update(&Vec::from_iter(unused.keys().copied()), grace) {
-            delete(deps, id, &unused[&id]).await?;
+            owner.delete(&unused[&id]).await?;
+            let directory = directory(deps.tiering.bucket().prefix(), id);
+            info!("Deleted {directory}, because its topic is no longer compacted");
         }
         Ok(())
     }
@@ -51,12 +54,12 @@ impl UnusedBackupSweeper {
 
 /// Returns the names of the objects of each unused backup.
 async fn find_unused_backups(
-    deps: &CompactedDependencies,
+    deps: &BackupDependencies,
 ) -> Result<HashMap<TopicPartitionId, Vec<String>>, String> {
     let bucket = deps.tiering.bucket();
     let prefix = all_compacted_prefix(bucket.prefix());
     let mut replicas = Vec::new();
-    for name in bucket.list_directories(&prefix).await.map_err(|error| error.to_string())? {
+    for name in bucket.list_directories(&prefix).await? {
         let id = name.strip_prefix(&prefix).and_then(|id| id.strip_suffix('/')?.parse().ok());
         if let Some(topic) = id.and_then(|id| deps.replicas.topic_by_id(id)) {
             replicas.extend(topic.replicas().filter(|it| it.view().is_leader && !it.is_backed_up()).cloned());
@@ -71,13 +74,10 @@ async fn find_unused_backups(
 
 /// Returns the objects of a partition's backup. Returns `None` if there are none, or if the log still
 /// contains some of the backed-up records.
-async fn unused_objects(
-    deps: &CompactedDependencies,
-    replica: &Replica,
-) -> Result<Option<Vec<String>>, String> {
+async fn unused_objects(deps: &BackupDependencies, replica: &Replica) -> Result<Option<Vec<String>>, String> {
     let bucket = deps.tiering.bucket();
     let directory = directory(bucket.prefix(), replica.id());
-    let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
+    let listed = bucket.list(&directory).await?;
     let all = find_series(&directory, &listed);
     let Some(unused) = series::unused_objects(&all, &directory, replica.view().log_start) else {
         return Ok(None);
@@ -86,15 +86,4 @@ async fn unused_objects(
         check_format(bucket, replica.id(), series).await?;
     }
     Ok(Some(unused))
-}
-
-async fn delete(deps: &CompactedDependencies, id: TopicPartitionId, paths: &[String]) -> Result<(), String> {
-    let bucket = deps.tiering.bucket();
-    for batch in paths.chunks(DELETE_BATCH_SIZE) {
-        deps.tiering.owner().confirm_deletions().await?;
-        let names: Vec<&str> = batch.iter().map(String::as_str).collect();
-        bucket.delete(&names).await.map_err(|error| error.to_string())?;
-    }
-    info!("Deleted {}, because its topic is no longer compacted", directory(bucket.prefix(), id));
-    Ok(())
 }

@@ -142,7 +142,7 @@ pub(crate) async fn collect_ends(
     deps: &BackupDependencies,
     existing_objects: &[BackupObjectName],
 ) -> Option<Vec<Bytes>> {
-    if !timeout(TIMEOUT, deps.controller.catch_up()).await.unwrap_or(false) {
+    if !has_current_metadata(deps).await {
         return None;
     }
     Some(block_in_place(|| {
@@ -164,6 +164,11 @@ pub(crate) async fn collect_ends(
         });
         ends.encode()
     }))
+}
+
+/// Catches up with the controller. Returns false if it does not confirm that the metadata is current.
+pub(crate) async fn has_current_metadata(deps: &BackupDependencies) -> bool {
+    timeout(TIMEOUT, Box::pin(deps.controller.catch_up())).await.unwrap_or(false)
 }
 
 fn is_for_clients(topic: &str) -> bool {

@@ -24,7 +24,7 @@ use ottla_bucket::Bucket;
 use ottla_config::preserved_topic_configs::Values;
 use ottla_metadata::Image;
 use ottla_tiered_core::{
-    backup::object::{BackupObjectName, BackupSection, MAX_OBJECT_BYTES, all_backups, one_backup},
+    backup::object::{BackupObjectName, BackupSection, all_backups},
     description::TopicDescription,
     owner::History,
 };
@@ -32,7 +32,10 @@ use ottla_tiered_manager::owner::read_claims;
 use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicId};
 
 use super::{format_time, topics};
-use crate::contents::{self, LogStarts, Settings};
+use crate::{
+    contents::{self, LogStarts, Settings},
+    objects::{BackupObjects, ENTRIES},
+};
 
 /// The state of one incarnation of a cluster.
 #[derive(Debug, Default)]
@@ -70,7 +73,7 @@ impl Backup {
         catalog_partitions: i32,
     ) -> Result<Self, String> {
         let claims = read_claims(bucket).await?;
-        let objects = bucket.list(&all_backups(bucket.prefix())).await.map_err(|error| error.to_string())?;
+        let objects = bucket.list(&all_backups(bucket.prefix())).await?;
         let mut names_by_incarnation =
             incarnations(bucket.prefix(), objects.iter().map(|object| object.name.as_str()));
         if let Some(from) =
@@ -112,7 +115,6 @@ impl Backup {
         incarnations.push(id);
         let mut backup = Self { history, incarnations, corruption, ..chosen };
         backup.read_parts_of_brokers(bucket).await?;
-        backup.read_guards(bucket).await?;
         Ok(backup)
     }
 
@@ -125,9 +127,17 @@ impl Backup {
         corruption: &mut Vec<String>,
     ) -> Result<Option<Self>, String> {
         let mut problems = Vec::new();
+        let objects = BackupObjects { bucket, incarnation, names: &[] };
         for (name, is_newest) in metadata_candidates(&names) {
-            let (path, entries) = download_object(bucket, incarnation, name).await?;
-            match entries.and_then(|entries| Self::decode(incarnation, &entries)) {
+            let path = objects.path(name);
+            let decode = |entries: Vec<Bytes>| {
+                Self::decode(incarnation, &entries).map_err(|why| format!("{path} is corrupt: {why}"))
+            };
+            let entries = objects.get(name, ENTRIES).await?;
+            match entries
+                .unwrap_or_else(|| Err(format!("{path} was deleted after the listing")))
+                .and_then(decode)
+            {
                 Ok(backup) => {
                     if !is_newest {
                         corruption.append(&mut problems);
@@ -136,7 +146,7 @@ impl Backup {
                     }
                     return Ok(Some(Self { names, source: Some(name), valid_until: name.at, ..backup }));
                 }
-                Err(why) => problems.push(format!("{path} is corrupt: {why}")),
+                Err(why) => problems.push(why),
             }
         }
         corruption.append(&mut problems);
@@ -174,58 +184,42 @@ impl Backup {
         })
     }
 
-    /// Reads the log start offsets, and the times at which brokers last confirmed that the metadata was
-    /// unchanged.
+    /// Reads the log start offsets, the guards, and the times at which brokers last confirmed that the
+    /// metadata was unchanged.
     async fn read_parts_of_brokers(&mut self, bucket: &Bucket) -> Result<(), String> {
-        let mut done = BTreeSet::new();
-        for name in self.names.clone().into_iter().rev() {
-            if !matches!(name.section, BackupSection::Starts(_) | BackupSection::Valid(_))
-                || done.contains(&name.section)
-            {
-                continue;
-            }
-            let (path, entries) = download_object(bucket, self.incarnation, name).await?;
-            match entries.and_then(|entries| self.merge_broker_object(name, &entries)) {
-                Ok(()) => _ = done.insert(name.section),
-                // A `Valid` object only confirms that the metadata was still current, which affects nothing
-                // but a timestamp in the restore's summary.
-                Err(_) if matches!(name.section, BackupSection::Valid(_)) => {}
-                Err(why) => {
-                    self.corruption.push(format!("{path} is corrupt: {why}. Deleted records may return"))
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads the guards (the settings that protect data), which the restore compares with those of the new
-    /// node. Only brokers with replicas count, because others may have left the cluster long ago.
-    async fn read_guards(&mut self, bucket: &Bucket) -> Result<(), String> {
-        self.guards.push(self.settings.guards.clone());
+        let objects = BackupObjects { bucket, incarnation: self.incarnation, names: &self.names };
         let partitions = self.image.topics.iter().flat_map(|topic| topic.partitions.iter());
         let brokers: BTreeSet<_> = partitions.flat_map(|one| one.replicas.iter().copied()).collect();
-        for broker in brokers {
-            let Some(name) = self.names.iter().rfind(|name| name.section == BackupSection::Settings(broker))
-            else {
-                continue;
+        self.guards.push(self.settings.guards.clone());
+        for section in BTreeSet::from_iter(self.names.iter().map(|name| name.section)) {
+            let mut problems = Vec::new();
+            let consequence = match section {
+                BackupSection::Starts(_) => {
+                    let newest = objects.newest(section, contents::decode_starts, &mut problems).await?;
+                    for (id, remote) in newest.into_iter().flat_map(|(_, starts)| starts) {
+                        contents::raise_log_starts(&mut self.starts, id, remote);
+                    }
+                    "Deleted records may return"
+                }
+                // Only brokers with replicas count, because others may have left the cluster long ago.
+                BackupSection::Settings(broker) if brokers.contains(&broker) => {
+                    let decode = |entries: &[Bytes]| Settings::decode(entries.first()?);
+                    let newest = objects.newest(section, decode, &mut problems).await?;
+                    self.guards.extend(newest.map(|(_, settings)| settings.guards));
+                    "Its settings are not compared"
+                }
+                // This affects only a time in the restore's summary, so corruption is not reported.
+                BackupSection::Valid(_) => {
+                    if let Some((name, entries)) = objects.newest(section, ENTRIES, &mut problems).await?
+                        && self.source.is_some_and(|source| entries.contains(&source.to_string().into()))
+                    {
+                        self.valid_until = self.valid_until.max(name.at);
+                    }
+                    continue;
+                }
+                _ => continue,
             };
-            let (path, entries) = download_object(bucket, self.incarnation, *name).await?;
-            match entries.ok().and_then(|entries| Settings::decode(entries.first()?)) {
-                Some(settings) => self.guards.push(settings.guards),
-                None => self.corruption.push(format!("{path} is corrupt, so its settings are not compared")),
-            }
-        }
-        Ok(())
-    }
-
-    /// Merges one broker's object: its log starts, or its confirmation that the metadata was still current.
-    fn merge_broker_object(&mut self, name: BackupObjectName, entries: &[Bytes]) -> Result<(), String> {
-        if matches!(name.section, BackupSection::Starts(_)) {
-            for (id, remote) in contents::decode_starts(entries)? {
-                contents::raise_log_starts(&mut self.starts, id, remote);
-            }
-        } else if self.source.is_some_and(|source| entries.contains(&source.to_string().into())) {
-            self.valid_until = self.valid_until.max(name.at);
+            self.corruption.extend(problems.iter().map(|why| format!("{why}. {consequence}")));
         }
         Ok(())
     }
@@ -294,20 +288,4 @@ fn no_backup(bucket: &Bucket, corruption: &[String]) -> String {
     } else {
         format!("{bucket} has no intact backup:\n  {}\nPut an intact copy back", corruption.join("\n  "))
     }
-}
-
-/// Returns the full name of an object, with its entries or with an inner error if it is corrupt or missing.
-/// Fails if object storage fails or the format is newer.
-async fn download_object(
-    bucket: &Bucket,
-    incarnation: TopicId,
-    name: BackupObjectName,
-) -> Result<(String, Result<Vec<Bytes>, String>), String> {
-    let path = format!("{}{name}", one_backup(bucket.prefix(), incarnation));
-    let entries = match bucket.get(&path, MAX_OBJECT_BYTES).await {
-        Ok(object) => name.check_format(&path, &object).map(|()| name.decode(object))?,
-        Err(error) if error.is_missing() => Err("it was deleted after the listing".to_owned()),
-        Err(error) => return Err(error.to_string()),
-    };
-    Ok((path, entries))
 }

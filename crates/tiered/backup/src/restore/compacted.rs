@@ -13,16 +13,16 @@ use crate::compacted::{CompactedLogs, is_backed_up};
 impl Plan {
     /// Verifies the backups of the compacted topics, and reports the backups of any other topics as not
     /// restored.
-    pub(super) async fn read_compacted(&mut self, bucket: &Bucket) -> Result<(), String> {
+    pub(super) async fn read_compacted(&mut self, bucket: &Bucket, with_deleted: bool) -> Result<(), String> {
         let prefix = bucket.prefix();
         let all = self.backup.image.topics.iter().map(|topic| &**topic);
         let topics: Vec<&Topic> =
             all.filter(|topic| is_backed_up(&topic.name, &self.config_of(topic))).collect();
         self.compacted_logs =
-            CompactedLogs::read(bucket, &self.backup.history, &topics, &mut self.corruption).await?;
+            CompactedLogs::read(bucket, &self.backup.history, &topics, with_deleted, &mut self.corruption)
+                .await?;
 
-        let listed = bucket.list_directories(&all_compacted_prefix(prefix)).await;
-        let mut others = BTreeSet::from_iter(listed.map_err(|error| error.to_string())?);
+        let mut others = BTreeSet::from_iter(bucket.list_directories(&all_compacted_prefix(prefix)).await?);
         for topic in topics {
             others.remove(&compacted_prefix(prefix, topic.id));
         }

@@ -30,6 +30,7 @@ pub const BROKER_EPOCH: i64 = 1;
 /// Number of leader epochs that are skipped. Clients may have seen later epochs than the bucket has.
 const SKIPPED_EPOCHS: LeaderEpoch = 1000;
 /// Number of producer ids that are skipped. The old cluster may have used them after its last backup.
+/// Ottla's controller also skips a random distance, so that two restores of one backup issue different ids.
 const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
 /// Size in bytes at which a batch of an internal topic ends. Further records begin a new batch.
 const BATCH_BYTES: usize = 256 << 10;
@@ -108,7 +109,7 @@ impl Plan {
                 _ => true,
             })
             .partition(|record| matches!(record, MetadataRecord::Config(_)));
-        records.push(producer_ids(self.next_producer_id().saturating_add(SKIPPED_PRODUCER_IDS)));
+        records.push(producer_ids(self.image().next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS)));
         records.push(MetadataRecord::from(RegisterBrokerRecord {
             broker_id: target.node,
             broker_epoch: BROKER_EPOCH,
@@ -130,18 +131,6 @@ impl Plan {
             .chain(self.state_records(target.now))
             .map(|record| MetadataEntry::at_level(record, level))
             .collect()
-    }
-
-    /// Returns the next id above all known producer ids. The segments are checked too, because they may come
-    /// from a cluster that was restored earlier from the same backup.
-    fn next_producer_id(&self) -> i64 {
-        let ids = self
-            .tiered_logs
-            .values()
-            .flat_map(|tiered_log| tiered_log.prefix.producers.iter())
-            .map(|(id, _)| id);
-        // Clients can write with any producer id. An id near the limit must not use up the remaining ids.
-        ids.filter(|id| *id < i64::MAX / 2).map(|id| id + 1).fold(self.image().next_producer_id, i64::max)
     }
 
     /// Returns a partition as it is after its last in-sync replica has shut down cleanly.

@@ -7,11 +7,13 @@
 
 use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
-use ottla_tiered_core::backup::object::one_backup;
 use ottla_types::{Millis, Offset};
 
 use super::{Options, Plan, Target, partitions_of};
-use crate::positions::{BackupObjects, RestoredLog, RestoredLogs};
+use crate::{
+    objects::BackupObjects,
+    positions::{RestoredLog, RestoredLogs},
+};
 
 impl Plan {
     /// Chooses the positions. The tiered and compacted logs must already have been read into the plan.
@@ -21,8 +23,8 @@ impl Plan {
         options: &Options,
     ) -> Result<(), String> {
         let logs = self.restored_logs(options.now);
-        let dir = one_backup(bucket.prefix(), self.backup.incarnation);
-        let stored = BackupObjects { bucket, dir, names: &self.backup.names };
+        let stored =
+            BackupObjects { bucket, incarnation: self.backup.incarnation, names: &self.backup.names };
         self.positions =
             stored.positions(&self.backup.image, &logs, options.offsets, &mut self.corruption).await?;
         self.unknown_groups = options.unknown_groups;
@@ -44,20 +46,19 @@ impl Plan {
         target: &'a Target,
     ) -> LocalBoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let dir = one_backup(bucket.prefix(), target.incarnation);
+            let backup = BackupObjects { bucket, incarnation: target.incarnation, names: &[] };
             let logs = self.restored_logs(target.now);
             for (name, entries) in
                 self.positions.first_objects(self.image(), &logs, target.node, target.now)?
             {
-                let object = name.encode(&entries)?;
-                bucket.put(&format!("{dir}{name}"), object).await.map_err(|error| error.to_string())?;
+                backup.put(name, &entries).await?;
             }
             Ok(())
         })
     }
 
     /// Returns the offsets of each restored log, without the remote records that have expired by `now`.
-    fn restored_logs(&self, now: Millis) -> RestoredLogs {
+    pub(super) fn restored_logs(&self, now: Millis) -> RestoredLogs {
         let mut logs = RestoredLogs::new();
         for topic in self.topics() {
             let limits = self.retention_of(topic);

@@ -19,9 +19,12 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc};
 use futures::{StreamExt as _, stream};
 use ottla_bucket::{Bucket, BucketError};
 use ottla_metadata::Topic;
-use ottla_tiered_core::{RemoteSegment, names::topic_prefix, owner::History};
-use ottla_tiered_manager::scan::{self, RecoveredLog};
-use ottla_types::{Millis, Offset, TopicId, TopicPartitionId};
+use ottla_tiered_core::{RemoteSegment, owner::History};
+use ottla_tiered_manager::{
+    notices,
+    scan::{self, RecoveredLog},
+};
+use ottla_types::{Millis, Offset, TopicPartitionId};
 
 use super::{
     PARALLEL_READS, Plan, Progress, partitions_of,
@@ -33,8 +36,6 @@ use super::{
 const MAX_NEW_PARTITIONS: i32 = 10_000;
 /// Number of partitions that are scanned at a time. Others wait.
 const PARALLEL_PARTITIONS: usize = 8;
-/// Number of characters of a topic id.
-const ID_LENGTH: usize = 22;
 
 /// A partition that may have segments.
 struct PartitionToScan {
@@ -68,16 +69,19 @@ impl Plan {
         with_deleted: bool,
         progress: Progress<'_>,
     ) -> Result<(), BucketError> {
-        let prefix = bucket.prefix();
-        let mut directories = BTreeSet::from_iter(bucket.list_directories(prefix).await?);
+        let mut directories = notices::tiered_topics(bucket).await?;
         let mut topics: Vec<Arc<Topic>> = self.topics().into_iter().cloned().collect();
         // Keep the topics that have a directory or are tiered. The directories that remain belong to no
         // restored topic.
-        topics.retain(|topic| {
-            directories.remove(&topic_prefix(prefix, &topic.name, topic.id)) || self.is_tiered(topic)
-        });
-        let others = directories.iter().filter_map(|name| name.strip_prefix(prefix)?.strip_suffix('/'));
-        self.left_out.extend(others.filter_map(|directory| left_out_topic(directory, &descriptions.deleted)));
+        topics.retain(|topic| directories.remove(&topic.id).is_some() || self.is_tiered(topic));
+        for (id, name) in directories {
+            self.left_out.push(if descriptions.deleted.contains(&id) {
+                let undelete = format!("ottla remote undelete --topic {name} --topic-id={id}");
+                format!("the deleted topic {name}. To get it back: {undelete}")
+            } else {
+                format!("segments of a topic that the backup does not list as tiered: {name}-{id}")
+            });
+        }
 
         let to_scan = self.partitions_to_scan(bucket, &topics).await?;
         let history = self.backup.history.clone();
@@ -220,18 +224,4 @@ impl PartitionToScan {
             corruption: scanned.corrupt.into_iter().map(|(_, why)| why).chain(problems).collect(),
         })
     }
-}
-
-/// Returns the summary's line for a directory that belongs to no restored topic, or `None` if it is not a
-/// topic directory.
-fn left_out_topic(directory: &str, deleted: &BTreeSet<TopicId>) -> Option<String> {
-    let (name, id) = directory.split_at_checked(directory.len().checked_sub(ID_LENGTH)?)?;
-    let name = name.strip_suffix('-')?;
-    Some(if deleted.contains(&id.parse().ok()?) {
-        format!(
-            "the deleted topic {name}. To get it back: ottla remote undelete --topic {name} --topic-id={id}"
-        )
-    } else {
-        format!("segments of a topic that the backup does not list as tiered: {directory}")
-    })
 }

@@ -5,9 +5,10 @@
 //!   compare their own settings with them at startup, so that a weaker configuration does not expose the
 //!   restored data.
 //! - `EARLIEST_UNTIL` is the time until which groups without a committed offset begin at the log start,
-//!   because the backup may have missed them.
+//!   because the backup may have missed them. The log starts of the restored partitions are stored with it.
 //! - `AT` is the time of the restore.
 //! - The schema registry skips ids, because the lost cluster may have assigned some after its last backup.
+//! - Mirrors are paused, because their credentials are not backed up, and a restore test must not copy.
 
 use ottla_codec::{
     persisted::metadata::{ConfigRecord, MetadataRecord},
@@ -15,16 +16,18 @@ use ottla_codec::{
 };
 use ottla_config::{
     Overrides, SchemaRegistryConfig,
+    mirror::{TOPIC, TopicMirror},
     preserved_topic_configs::Values,
-    restored::{AT, EARLIEST_UNTIL, GUARDS},
+    restored::{self, AT, EARLIEST_UNTIL, GUARDS},
     schema_ids,
     state::{StateWrite, UnreadableState},
 };
 use ottla_metadata::{MetadataEntry, ResourceType};
+use ottla_mirror_state::stored::{MIRRORS, Mirror};
 use ottla_tiered_manager::guards;
-use ottla_types::Millis;
+use ottla_types::{Millis, MirrorState};
 
-use super::{Plan, UnknownGroups};
+use super::{Plan, UnknownGroups, topics::set_config};
 
 /// Maximum number of characters in one chunk of the guards' JSON. A string in a metadata record is limited to
 /// 32 kB, and an escaped character can take six bytes.
@@ -39,6 +42,8 @@ impl Plan {
         let mut writes = guard_writes(&guards::of(&self.config));
         if self.unknown_groups == UnknownGroups::Earliest {
             writes.extend(EARLIEST_UNTIL.write(&unset, Some(&self.positions_expire(now).0)));
+            let starts: Vec<_> = self.restored_logs(now).iter().map(|(id, log)| (*id, log.start)).collect();
+            writes.extend(restored::log_start_writes(&starts));
         }
         writes.extend(AT.write(&unset, Some(&now.0)));
         writes.iter().map(record).collect()
@@ -52,6 +57,31 @@ impl Plan {
         if has_registry {
             self.backup.image.apply(&MetadataEntry::Record(record(&schema_ids::skip(size)), 0));
             self.skipped_schema_ids = Some(size);
+        }
+    }
+
+    /// Pauses all mirror topics, and stops their mirrors from adding topics and ACLs until a `--resume`.
+    pub(super) fn pause_mirrors(&mut self) {
+        let before = self.image().clone();
+        for (topic, configs) in before.configs.iter() {
+            if let Some(old) = TopicMirror::of(configs).filter(|it| it.state == MirrorState::Mirroring)
+                && let Ok(write) =
+                    TOPIC.write(configs, Some(&TopicMirror { state: MirrorState::Paused, ..old }))
+            {
+                set_config(&mut self.backup.image, &topic.name, &write.key, write.value.as_deref());
+            }
+        }
+        let defaults = before.configs.broker_default();
+        for (name, old) in MIRRORS.all(defaults).unwrap_or_default() {
+            if !old.is_stopped
+                && let Ok(write) = MIRRORS.at(name).write(defaults, Some(&Mirror { is_stopped: true, ..old }))
+            {
+                self.backup.image.apply(&MetadataEntry::Record(record(&write), 0));
+                self.left_out.push(format!(
+                    "the credentials of the mirror {name}, which is paused. Continue with ottla mirror \
+                     alter, and ottla mirror resume"
+                ));
+            }
         }
     }
 

@@ -77,6 +77,7 @@ impl Plan {
             ));
         }
         lines.extend(self.risks().iter().map(|risk| format!("ACCEPTED:  {risk}")));
+        lines.extend(self.unchecked_security().iter().map(|what| format!("Unchecked: {what}")));
         lines
     }
 

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use ottla_metadata::ResourceType;
-use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_tiered_core::{
     RemoteSegment, SegmentId,
     backup::object::{BackupObjectName, BackupSection},
@@ -137,29 +136,6 @@ fn reports_corruption_when_head_is_missing_and_cannot_expire() {
         plan.report_absent();
         assert!(plan.left_out.len() == 1 && plan.corruption[0].contains(offsets), "{:?}", plan.corruption);
     }
-}
-
-#[test]
-fn skips_producer_ids_when_segments_have_later_ones() {
-    let open = |producer_id, first_offset| AbortedTransaction {
-        producer_id,
-        first_offset,
-        last_offset: 20,
-        last_stable_offset: 0,
-    };
-    let mut plan = plan();
-    plan.tiered_logs.get_mut(&TIERED).expect("a chain").prefix.producers =
-        ProducerTable::default().at_local_start(10, &[open(1_000_000_007, 1), open(i64::MAX, 2)]);
-    let target = Target {
-        node: 5,
-        others: Vec::new(),
-        dirs: vec![Uuid::from_u128(600)],
-        incarnation: TopicId(Uuid::from_u128(500)),
-        now: Millis(0),
-    };
-    let mut image = Image::new();
-    plan.metadata(&target).iter().for_each(|entry| image.apply(entry));
-    assert_eq!(image.next_producer_id, 2_000_000_008);
 }
 
 #[test]

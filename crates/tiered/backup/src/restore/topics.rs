@@ -53,10 +53,10 @@ pub(super) struct TopicDescriptions {
 
 impl TopicDescriptions {
     pub(super) async fn read(bucket: &Bucket) -> Result<Self, String> {
-        let listed = descriptions::list(bucket).await.map_err(|error| error.to_string())?;
-        let reads = listed.into_iter().map(|id| async move {
+        let listed = notices::list(bucket).await?;
+        let reads = listed.into_keys().map(|id| async move {
             let notices = notices::read(bucket, id).await?;
-            let read_result = descriptions::read(bucket, id).await.map_err(|error| error.to_string())?;
+            let read_result = descriptions::read(bucket, id).await?;
             Ok::<_, String>((id, notices, read_result))
         });
         let mut reads = stream::iter(reads).buffered(PARALLEL_READS);

@@ -13,19 +13,18 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use bytes::Bytes;
 use ottla_net::blocking::block_in_place_if;
-use ottla_tiered_core::backup::{
-    generations::{WriterEpoch, may_maintain},
-    object::{BackupObjectName, BackupSection, MAX_OBJECT_BYTES},
-};
-use ottla_types::LeaderEpoch;
+use ottla_tiered_core::backup::object::{BackupObjectName, BackupSection};
+use ottla_types::{LeaderEpoch, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC};
 use tracing::warn;
 
-use super::{MANY_ENTRIES, Round, WriterState};
+use super::{Round, WriterState, led_partitions};
+use crate::{
+    objects::{ENTRIES, MANY_ENTRIES},
+    positions::has_current_metadata,
+};
 
 /// Number of rounds for which an unchanged object is trusted. Then it is read back.
 const READ_BACK_ROUNDS: u64 = 10;
-/// Maximum size in bytes of an object that is verified without `block_in_place`.
-const MANY_BYTES: usize = 64 << 10;
 
 impl Round<'_> {
     /// Writes a section, unless the bucket already has an intact object with the same entries. Returns the
@@ -54,7 +53,7 @@ impl Round<'_> {
         let mut hasher = DefaultHasher::new();
         block_in_place_if(entries.len() > MANY_ENTRIES, || compared.hash(&mut hasher));
         let hash = hasher.finish();
-        let epoch = self.winning_epoch(section, epoch).await?;
+        let epoch = self.winning_epoch(section, epoch).await;
         // An unchanged object is reused. Every `READ_BACK_ROUNDS` rounds, it must also prove to be intact.
         if let Some((name, previous_hash)) = previous
             && previous_hash == hash
@@ -66,64 +65,43 @@ impl Round<'_> {
         let name = self.put(section, epoch, &entries).await?;
         match self.read(name).await? {
             Some(_) => Ok((name, hash)),
-            None => Err(format!("{} is missing or corrupt right after its upload", self.path(&name))),
+            None => {
+                Err(format!("{} is missing or corrupt right after its upload", self.objects().path(name)))
+            }
         }
     }
 
     /// Returns the epoch for the name of a section's next object, which is normally this broker's leader
     /// epoch, `epoch`.
     ///
-    /// If the bucket already has a higher epoch, there are two explanations:
-    ///
-    /// - This broker was deposed. It then keeps its own epoch, so that its objects do not become current. It
-    ///   assumes this if the section is listed in another live broker's `Valid` object, which names the
-    ///   objects that a broker keeps up to date.
-    /// - The cluster's metadata was rolled back. This broker must then adopt the higher epoch, or its objects
-    ///   would never become current.
-    async fn winning_epoch(&self, section: BackupSection, epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
-        let own = self.previously_written.get(&section).map(|(name, _)| *name);
-        let higher = match self.listed.writer_epoch(section, epoch, own) {
-            WriterEpoch::Certain(epoch) => return Ok(epoch),
-            WriterEpoch::Contested(higher) => higher,
+    /// If the bucket already has a higher epoch, this broker was usually deposed, and keeps its own epoch so
+    /// that its objects do not become current. But if it still leads after catching up with the controller,
+    /// the cluster's metadata was rolled back, and it must adopt the higher epoch.
+    async fn winning_epoch(&self, section: BackupSection, epoch: LeaderEpoch) -> LeaderEpoch {
+        let Some(higher) = self.listed.newest(section).filter(|it| it.epoch > epoch) else { return epoch };
+        let (topic, partition) = match section {
+            BackupSection::Offsets(shard) => (OFFSETS_TOPIC, shard),
+            _ => (REMOTE_METADATA_TOPIC, 0),
         };
-        let brokers: Vec<_> = self.deps.replicas.image().alive_brokers().map(|broker| broker.id).collect();
-        for broker in brokers {
-            if broker != self.deps.replicas.node()
-                && let Some(valid) = self.listed.newest(BackupSection::Valid(broker))
-                && may_maintain(self.read(valid).await?.as_deref(), section)
-            {
-                return Ok(epoch);
-            }
-        }
-        Ok(higher)
+        let leads = has_current_metadata(self.deps).await
+            && led_partitions(self.deps, &self.deps.image.get(), topic).contains(&(partition, epoch));
+        if leads { higher.epoch } else { epoch }
     }
 
     /// Returns the entries of an object, or `None` if it is missing or corrupt. Corruption is logged and
     /// counted.
     pub(super) async fn read(&self, name: BackupObjectName) -> Result<Option<Vec<Bytes>>, String> {
-        let path = self.path(&name);
-        let object = match self.deps.bucket.get(&path, MAX_OBJECT_BYTES).await {
-            Ok(object) => object,
-            Err(error) if error.is_missing() => return Ok(None),
-            Err(error) => return Err(error.to_string()),
-        };
-        name.check_format(&path, &object)?;
-        let entries = block_in_place_if(object.len() > MANY_BYTES, || name.decode(object));
-        if let Err(why) = &entries {
+        let entries = self.objects().get(name, ENTRIES).await?;
+        if let Some(Err(why)) = &entries {
             self.deps.counts.corrupt.add(1);
-            warn!("The backup object {path} is corrupt: {why}. It will be rewritten. Check the bucket");
+            warn!("The backup object {why}. It will be rewritten. Check the bucket");
         }
-        Ok(entries.ok())
+        Ok(entries.and_then(Result::ok))
     }
 
     /// Fails if an object has a newer format, or if object storage fails.
     async fn check_format(&self, name: BackupObjectName) -> Result<(), String> {
-        let path = self.path(&name);
-        match self.deps.bucket.get(&path, MAX_OBJECT_BYTES).await {
-            Ok(object) => name.check_format(&path, &object),
-            Err(error) if error.is_missing() || error.has_wrong_size() => Ok(()),
-            Err(error) => Err(format!("{error}. If the store can never return {path}, delete that object")),
-        }
+        self.objects().get(name, |_| Some(())).await.map(drop)
     }
 
     /// Deletes the old generations of the written sections. Objects with a newer format are kept, and cause
@@ -139,11 +117,11 @@ impl Round<'_> {
             if !is_own && let Err(why) = self.check_format(old).await {
                 result = Err(why);
             } else {
-                paths.push(self.path(&old));
+                paths.push(self.objects().path(old));
             }
         }
         let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
-        self.deps.bucket.delete(&paths).await.map_err(|error| error.to_string())?;
+        self.deps.tiering.bucket().delete(&paths).await?;
         result
     }
 
@@ -160,8 +138,7 @@ impl Round<'_> {
             self.check_format(newest).await?;
         }
         let name = self.listed.next_name(section, epoch, self.at);
-        let object = block_in_place_if(entries.len() > MANY_ENTRIES, || name.encode(entries))?;
-        self.deps.bucket.put(&self.path(&name), object).await.map_err(|error| error.to_string())?;
+        self.objects().put(name, entries).await?;
         Ok(name)
     }
 }

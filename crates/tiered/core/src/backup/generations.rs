@@ -7,12 +7,10 @@
 //! leader's late write cannot hide its successor's.
 //!
 //! That order fails if the cluster's metadata is rolled back, for example to an old disk snapshot, because
-//! the real leader may then have a lower epoch than the objects in the bucket. [`WriterEpoch`] tells when a
-//! writer must therefore adopt the higher epoch.
+//! the real leader may then have a lower epoch than the objects in the bucket. It then adopts their epoch.
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use ottla_types::{LeaderEpoch, Millis};
 
 use super::{
@@ -26,17 +24,6 @@ const GENERATIONS: usize = 3;
 
 /// The objects of a backup, from one listing.
 pub struct Generations(pub Vec<BackupObjectName>);
-
-/// The epoch that a writer should put into the name of its next object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriterEpoch {
-    /// The writer uses this epoch.
-    Certain(LeaderEpoch),
-    /// An existing object has this epoch, which is higher than the writer's. If another live broker may still
-    /// be updating that section (see [`may_maintain`]), this writer has been deposed and keeps using its own
-    /// leader epoch. Otherwise the metadata was rolled back, and the writer adopts this epoch.
-    Contested(LeaderEpoch),
-}
 
 impl Generations {
     /// Returns the current object of a section, which is the one with the greatest name.
@@ -56,20 +43,6 @@ impl Generations {
             section,
             epoch,
             at: self.newest_in(section, epoch).map_or(at, |name| at.max(name.at.plus(1))),
-        }
-    }
-
-    /// Returns the epoch that the leader of `epoch` should use. `own` is the last object that it has written.
-    pub fn writer_epoch(
-        &self,
-        section: BackupSection,
-        epoch: LeaderEpoch,
-        own: Option<BackupObjectName>,
-    ) -> WriterEpoch {
-        match self.newest(section).filter(|newest| newest.epoch > epoch) {
-            None => WriterEpoch::Certain(epoch),
-            Some(newest) if own == Some(newest) => WriterEpoch::Certain(newest.epoch),
-            Some(newest) => WriterEpoch::Contested(newest.epoch),
         }
     }
 
@@ -99,13 +72,6 @@ impl Generations {
     }
 }
 
-/// True if a broker may still be keeping a section up to date. `valid` holds the entries of that broker's
-/// [`BackupSection::Valid`] object, or is `None` if the object is unreadable.
-pub fn may_maintain(valid: Option<&[Bytes]>, section: BackupSection) -> bool {
-    let parse = |entry: &Bytes| BackupObjectName::parse(str::from_utf8(entry).ok()?);
-    valid.is_none_or(|entries| entries.iter().filter_map(parse).any(|name| name.section == section))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -120,18 +86,6 @@ mod tests {
             .map(|section| [9, 1, 2, 3].map(|at| name(section, at)));
         let written = |section| (section == BackupSection::Metadata).then_some(name(section, 4));
         assert_eq!(Generations(listed.concat()).replaced(&written), [name(BackupSection::Metadata, 1)]);
-    }
-
-    #[test]
-    fn takes_higher_epoch_only_when_no_broker_keeps_it() {
-        let section = BackupSection::Metadata;
-        let listed = Generations(vec![name(section, 5)]);
-        assert_eq!(listed.writer_epoch(section, 2, None), WriterEpoch::Certain(2));
-        assert_eq!(listed.writer_epoch(section, 0, Some(name(section, 5))), WriterEpoch::Certain(1));
-        assert_eq!(listed.writer_epoch(section, 0, Some(name(section, 4))), WriterEpoch::Contested(1));
-        let valid = [Bytes::from(name(section, 5).to_string())];
-        assert!(may_maintain(None, section) && may_maintain(Some(&valid), section));
-        assert!(!may_maintain(Some(&valid), BackupSection::Offsets(0)));
     }
 
     #[test]

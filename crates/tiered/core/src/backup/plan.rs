@@ -14,10 +14,9 @@ use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{chunk::ChunkName, series::StoredChunk};
 
-const DAY_MS: i64 = 86_400_000;
 /// Age in ms at which a series is replaced, so that values removed by compaction eventually leave the bucket
 /// too.
-pub(super) const MAX_AGE_MS: i64 = 7 * DAY_MS;
+pub(super) const MAX_AGE_MS: i64 = 7 * 86_400_000;
 /// Bytes added to each chunk's size when computing the weight of a series. This limits the number of small
 /// chunks in a series.
 const CHUNK_WEIGHT: u64 = 256 << 10;
@@ -42,19 +41,6 @@ impl LogState {
     pub fn epoch_before(&self, end: Offset) -> LeaderEpoch {
         if end > self.lineage.log_start { self.lineage.epochs.epoch_of(end - 1).unwrap_or(-1) } else { -1 }
     }
-}
-
-/// True if the log lacks records of the backup that ends with `last`, in which case an elected replica is
-/// restored from the backup before it leads. A higher leader epoch takes precedence over a higher end offset.
-/// `is_incomplete` is true if the log has lost files, so that it is behind even if both end at the same
-/// offset.
-pub fn is_log_behind_backup(log: &Lineage, is_incomplete: bool, last: &ChunkName) -> bool {
-    let Lineage { log_start, log_end, .. } = *log;
-    let order = match log.epochs.epoch_of(log_end - 1) {
-        Some(epoch) if last.last_epoch >= 0 => (epoch, log_end).cmp(&(last.last_epoch, last.end)),
-        _ => log_end.cmp(&last.end),
-    };
-    last.is_restore_point && last.end > log_start && (order.is_lt() || (order.is_eq() && is_incomplete))
 }
 
 /// The next step of a leader.
@@ -136,12 +122,10 @@ impl SeriesSummary {
     }
 
     /// True if compaction may have removed a tombstone that is not backed up yet, in which case restoring the
-    /// series would bring back a deleted key. The initial copy of the log is always allowed a day, because
-    /// with a short `delete.retention.ms` it would never finish.
+    /// series would bring back a deleted key. For the initial copy of the log, no time rules that out,
+    /// because it may have a value that another replica's compaction has long removed, together with its
+    /// tombstone.
     pub fn may_miss_tombstones(&self, delete_retention_ms: i64, now: Millis) -> bool {
-        match self.restore_point_at {
-            Some(at) => now.since(at).max(0) >= delete_retention_ms - UPLOAD_MS,
-            None => now.since(self.begun) >= delete_retention_ms.max(DAY_MS) - UPLOAD_MS,
-        }
+        self.restore_point_at.is_none_or(|at| now.since(at).max(0) >= delete_retention_ms - UPLOAD_MS)
     }
 }

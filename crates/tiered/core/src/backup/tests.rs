@@ -6,7 +6,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
 use super::{
     chunk::ChunkName,
-    plan::{BackupStep, LogState, MAX_AGE_MS, SeriesSummary, is_log_behind_backup},
+    plan::{BackupStep, LogState, MAX_AGE_MS, SeriesSummary},
     series::{Series, StoredChunk, UnusedSince, obsolete, restorable, unused_objects},
 };
 use crate::sweep::GracePeriod;
@@ -127,22 +127,6 @@ fn continues_series_only_when_log_has_its_history() {
 }
 
 #[test]
-fn restores_log_only_when_backup_has_more() {
-    for (log, is_incomplete, expected) in [
-        (log(0, 0, &[]), false, true),
-        (log(0, 9, &[(3, 0)]), false, true),
-        (log(0, 20, &[(2, 0)]), false, true),
-        (log(0, 10, &[(3, 0)]), true, true),
-        (log(0, 10, &[(3, 0), (4, 10)]), false, false),
-        (log(0, 11, &[(3, 0)]), true, false),
-        (log(0, 5, &[(4, 0)]), false, false),
-        (log(10, 20, &[(2, 10)]), false, false),
-    ] {
-        assert_eq!(is_log_behind_backup(&log.lineage, is_incomplete, &tip(FIRST).last), expected, "{log:?}");
-    }
-}
-
-#[test]
 fn renews_series_when_it_is_old_or_outweighs_the_log() {
     let small = log(0, 10, &[(3, 0)]);
     assert_eq!(tip(FIRST).next_step(&small, Millis(MAX_AGE_MS)), BackupStep::Renew);
@@ -156,7 +140,7 @@ fn distrusts_series_when_tombstones_may_have_expired() {
     let hour = 3_600_000;
     assert!(!tip(FIRST).may_miss_tombstones(2 * hour, Millis(hour)));
     assert!(tip(FIRST).may_miss_tombstones(hour, Millis(hour)));
-    assert!(!tip("1.0.3.0.3.0.10.0.part").may_miss_tombstones(0, Millis(hour)));
+    assert!(tip("1.0.3.0.3.0.10.0.part").may_miss_tombstones(2 * hour, Millis(0)));
 }
 
 #[test]

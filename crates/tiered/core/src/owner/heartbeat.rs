@@ -2,11 +2,10 @@
 //!
 //! Each broker of the owning cluster regularly reads and replaces its own heartbeat object. A restore watches
 //! these objects to tell whether the owner is still running. By comparing the heartbeat that it reads with
-//! its own, a broker also detects a second process running from a clone of its disk, and a rollback of the
-//! cluster's metadata.
+//! its own, a broker also detects a second process running from a clone of its disk.
 
 use bytes::Bytes;
-use ottla_types::{Millis, Offset};
+use ottla_types::Millis;
 use serde::{Deserialize, Serialize};
 
 use crate::format::versioned_json;
@@ -39,12 +38,6 @@ pub struct Heartbeat {
     pub sequence: u64,
     /// Time until the next heartbeat, in ms.
     pub interval_ms: i64,
-    /// Offset of the process's registration in the metadata log.
-    pub broker_epoch: i64,
-    /// Offset of the last applied record of the metadata log.
-    pub metadata_offset: Offset,
-    /// Checksum of the dynamic configs at that offset.
-    pub configs: u32,
 }
 
 impl Heartbeat {
@@ -56,23 +49,6 @@ impl Heartbeat {
     /// Parses the JSON. `None` if it is corrupt.
     pub fn decode(json: &[u8]) -> Option<Self> {
         serde_json::from_slice(json).ok()
-    }
-
-    /// Returns the value for [`configs`](Self::configs), from the names, keys and values in a fixed order.
-    pub fn checksum(texts: &mut dyn Iterator<Item = &str>) -> u32 {
-        texts.fold(0, |sum, text| crc32c::crc32c_append(crc32c::crc32c_append(sum, text.as_bytes()), &[0]))
-    }
-
-    /// True if the metadata has lost config changes since an `earlier` heartbeat of this broker. That is
-    /// dangerous because an outdated retention setting could delete records, whereas a power failure that
-    /// loses only other metadata records is harmless here.
-    ///
-    /// `configs_offset` is an offset after which no record has changed the current configs.
-    pub fn is_rollback_of(&self, earlier: &Self, configs_offset: Offset) -> bool {
-        // Unless the log was rolled back, a new process registers at a higher offset than any that the
-        // previous one has applied.
-        let reuses_offsets = self.process != earlier.process && self.broker_epoch <= earlier.metadata_offset;
-        self.configs != earlier.configs && (reuses_offsets || configs_offset <= earlier.metadata_offset)
     }
 }
 

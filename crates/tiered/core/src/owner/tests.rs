@@ -19,12 +19,12 @@ fn admitted(history: &History) -> Vec<Generation> {
 }
 
 fn heartbeat(process: u64, sequence: u64) -> Option<Heartbeat> {
-    Some(Heartbeat { process, sequence, interval_ms: 1000, ..Heartbeat::default() })
+    Some(Heartbeat { process, sequence, interval_ms: 1000 })
 }
 
 #[test]
 fn parses_only_its_own_names() {
-    for object in [OwnerObject::Claim(12), OwnerObject::Heartbeat(3, 0), OwnerObject::Hold(1)] {
+    for object in [OwnerObject::Claim(12), OwnerObject::Heartbeat(3, 0), OwnerObject::Configs(1, 5)] {
         assert_eq!(OwnerObject::parse("a-", &object.name("a-")), Some(object));
     }
     for other in ["claim-01", "claim-1-2", "claim", "heartbeat-1", "deeper/ottla-owner/claim-1"] {
@@ -75,21 +75,6 @@ fn hides_nothing_when_claim_of_ancestor_is_lost() {
 fn gives_restore_test_a_valid_cluster_id() {
     let id = restore_test_id(Uuid::from_u128(u128::MAX));
     assert!(is_restore_test(&id) && id.parse::<TopicId>().is_ok());
-}
-
-#[test]
-fn sees_old_metadata_only_when_configs_are_lost() {
-    let earlier = Heartbeat { process: 1, metadata_offset: 50, configs: 1, ..Heartbeat::default() };
-    let new = Heartbeat { process: 2, broker_epoch: 50, metadata_offset: 60, configs: 2, ..earlier };
-    assert!(new.is_rollback_of(&earlier, 55));
-    assert!(!Heartbeat { broker_epoch: 51, ..new }.is_rollback_of(&earlier, 55));
-    assert!(!Heartbeat { configs: 1, ..new }.is_rollback_of(&earlier, 55));
-    assert!(!Heartbeat { process: 1, ..new }.is_rollback_of(&earlier, 55));
-    assert!(Heartbeat { process: 1, metadata_offset: 49, ..new }.is_rollback_of(&earlier, 49));
-    assert!(
-        Heartbeat { broker_epoch: 51, ..new }.is_rollback_of(&earlier, 50),
-        "the log has outgrown the lost one"
-    );
 }
 
 #[test]

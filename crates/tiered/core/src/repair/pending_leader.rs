@@ -3,7 +3,8 @@
 //! with the bucket, because it would reuse offsets if the bucket had newer records.
 //!
 //! The bucket's listing decides, because the catalog (the segments recorded in `__remote_log_metadata`) may
-//! have lost the same tail as the log. The caller proceeds in this order:
+//! be as outdated as the log. Only while the object store fails does [`has_all_uploads`] decide from the
+//! catalog. Otherwise the caller proceeds in this order:
 //!
 //! 1. It lists the partition's objects into a [`PartitionInventory`], and takes the intact segments from it.
 //! 2. [`drop_late_uploads`] removes the segments that a deposed leader finished too late.
@@ -16,11 +17,11 @@ use std::{collections::HashSet, ops::Range, sync::Arc};
 
 use ottla_replica_core::PendingLeaderLog;
 use ottla_storage_core::{Lineage, RemotePrefix};
-use ottla_types::{LeaderEpoch, Millis, Offset};
+use ottla_types::{LeaderEpoch, Offset};
 
 use super::{PendingLeaderStep, gap_with_local_records, last_epoch_and_end, next_step, segment_before};
 use crate::{
-    PartitionSegments, RemoteSegment, SegmentId, SegmentState,
+    PartitionSegments, RemoteSegment, SegmentId,
     scan::{RecoveredLog, Scan, SegmentObjects},
 };
 
@@ -120,25 +121,28 @@ pub fn plan<'a>(
     }
 }
 
-/// Returns the remote prefix that replaces `log` in [`PendingLeaderStep::ContinueAfter`]. `catalog` has the
-/// partition's segments in the catalog.
+/// True if a replica that is elected in `epoch` has the records of every upload in the `catalog`. An upload
+/// is recorded and synced there before it writes its first object, so the bucket then has no newer records,
+/// unless the catalog is as outdated as the log.
+pub fn has_all_uploads(
+    pending_leader: &PendingLeaderLog,
+    epoch: LeaderEpoch,
+    catalog: &PartitionSegments,
+) -> bool {
+    let uploads = catalog.finished().chain(catalog.copying()).filter(|segment| !segment.is_discarded());
+    let mut uploads = uploads.map(Arc::unwrap_or_clone).collect();
+    drop_late_uploads(pending_leader, epoch, &mut uploads);
+    plan(pending_leader, epoch, &uploads, catalog.deleted_end()) == PendingLeaderStep::Lead
+}
+
+/// Returns the remote prefix that replaces `log` in [`PendingLeaderStep::ContinueAfter`].
 ///
 /// # Errors
 /// A gap in the remote segments for which the local log has the only copy of the records.
 pub fn resumed_prefix(
     log: &Lineage,
-    mut recovered: RecoveredLog,
-    catalog: &PartitionSegments,
+    recovered: RecoveredLog,
     deleted_end: Offset,
 ) -> Result<RemotePrefix, Range<Offset>> {
-    if let Some(gap) = gap_with_local_records(log, &recovered.gaps, deleted_end) {
-        return Err(gap.clone());
-    }
-    // If the catalog does not know the last segment, the cluster may be running on old disks and would hand
-    // out the same producer ids again. Expire all producers, because a new producer's batches would otherwise
-    // be taken for duplicates.
-    if recovered.segments.last().and_then(|last| catalog.state(last.id)) != Some(SegmentState::CopyFinished) {
-        recovered.prefix.producers.expire(Millis(0), i64::MIN);
-    }
-    Ok(recovered.prefix)
+    gap_with_local_records(log, &recovered.gaps, deleted_end).cloned().map_or(Ok(recovered.prefix), Err)
 }

@@ -1,7 +1,7 @@
 //! Tests of the rules that repair a log and its catalog.
 
 use ottla_replica_core::PendingLeaderLog;
-use ottla_storage_core::{BatchInfo, LeaderEpochs, ProducerTable, retention::RetentionSegment};
+use ottla_storage_core::{LeaderEpochs, retention::RetentionSegment};
 use uuid::Uuid;
 
 use super::*;
@@ -236,30 +236,27 @@ fn waits_when_a_corrupt_segment_may_be_the_last() {
 }
 
 #[test]
-fn forgets_producers_only_when_the_last_copy_is_unknown() {
-    let mut producers = ProducerTable::default();
-    let batch = BatchInfo {
-        producer_id: 7,
-        epoch: 0,
-        first_sequence: 0,
-        last_sequence: 0,
-        base_offset: 0,
-        last_offset: 0,
-        max_timestamp: NOW,
-        transactional: false,
-        control: false,
+fn refuses_to_resume_when_a_gap_has_local_records() {
+    let chain = || {
+        RecoveredLog::new(vec![segment(0..10, 1), segment(20..30, 1)], &[(1, 0)], Default::default(), 0..0)
     };
-    producers.record(&batch, NOW);
-    let chain =
-        || RecoveredLog::new(vec![segment(0..10, 1), segment(20..30, 1)], &[(1, 0)], producers.clone(), 0..0);
-    for (copies, kept) in [(0, 0), (1, 0), (2, 1)] {
-        let known = rebuilt(&log(&[(1, 0)], 30..30), &chain().segments[..copies], &[]);
-        let head =
-            resumed_prefix(&log(&[(1, 0)], 0..10), chain(), &known, 0).expect("no record is only local");
-        assert_eq!((head.local_start, head.producers.len()), (30, kept));
-    }
-    assert_eq!(
-        resumed_prefix(&log(&[(1, 0)], 0..11), chain(), &PartitionSegments::default(), 0),
-        Err(10..20)
-    );
+    let resume = |end| resumed_prefix(&log(&[(1, 0)], 0..end), chain(), 0).map(|prefix| prefix.local_start);
+    assert_eq!([10, 11].map(resume), [Ok(30), Err(10..20)]);
+}
+
+#[test]
+fn leads_without_the_bucket_only_when_the_log_has_every_upload() {
+    // The second upload is not finished, but its manifest may exist.
+    let catalog = rebuilt(&log(&[(1, 0)], 10..25), &[segment(0..10, 1), segment(10..20, 2)], &[]);
+    let has_all = |lineage, catalog| {
+        let log = PendingLeaderLog { lineage, is_incomplete: false, is_current: false, lost_start: None };
+        has_all_uploads(&log, 9, catalog)
+    };
+    assert!(has_all(log(&[(1, 0), (2, 10)], 10..20), &catalog));
+    assert!(!has_all(log(&[(1, 0), (2, 10)], 10..19), &catalog));
+    assert!(!has_all(log(&[(1, 0)], 10..25), &catalog), "epoch 2 has replaced the last records");
+    let deleted = rebuilt(&log(&[(1, 0)], 10..25), &[], &[segment(0..10, 1)]);
+    assert!(!has_all(log(&[], 0..0), &deleted), "deleted offsets must not be reused");
+    let empty = PartitionSegments::default();
+    assert!(has_all(log(&[], 0..0), &empty));
 }

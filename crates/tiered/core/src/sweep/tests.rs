@@ -1,6 +1,6 @@
 //! Tests of the rules that delete remote segments.
 
-use ottla_storage_core::LeaderEpochs;
+use ottla_storage_core::{LeaderEpochs, retention::RetentionLimits};
 use ottla_types::{TopicId, TopicPartitionId};
 
 use super::*;

@@ -24,7 +24,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{TICK_MS, last_tick};
 use crate::{
-    Progress, SegmentTotals, expiry,
+    Progress, SegmentTotals, expiry, log_start,
     repair::scrub,
     shared::{JobContext, PartitionMeasurement, local_log},
 };
@@ -143,6 +143,7 @@ impl TrackedPartition {
             self.has_updated_first_seen = false;
             self.first_seen.clear();
             shared.progress.lock().remove(&self.replica.id());
+            shared.stored_starts.lock().remove(&self.replica.id());
             shared.scrubs.forget(self.replica.id());
         }
     }
@@ -250,7 +251,9 @@ impl TrackedPartition {
         let measured =
             PartitionMeasurement { topic, amounts, uncopied_since, behind_since: self.behind_since };
         shared.progress.lock().insert(self.replica.id(), measured);
-        [copy, (log_start > log.lineage.log_start || !obsolete.is_empty()).then_some(Work::Expire)]
+        let has_new_start = log_start > log.lineage.log_start
+            || log_start::unstored(shared, segments, &log.lineage).is_some();
+        [copy, (has_new_start || !obsolete.is_empty()).then_some(Work::Expire)]
     }
 
     /// Estimates the waiting times from the timestamps of the segments' first records, so that an election

@@ -5,9 +5,8 @@ use futures::future::BoxFuture;
 use ottla_bucket::{Bucket, BucketError, ObjectInfo};
 use ottla_tiered_core::{
     format,
-    owner::{Claim, Claims, MAX_OBJECT_BYTES, OwnerObject},
+    owner::{Claim, Claims, Generation, MAX_OBJECT_BYTES, OwnerObject},
 };
-use ottla_types::Millis;
 
 /// One listing of the directory, with the contents of its claims.
 #[derive(Debug, Default)]
@@ -35,9 +34,13 @@ impl Directory {
         Ok(())
     }
 
-    /// Returns the store's time of the restore that created the owning cluster, if there was one.
-    pub(super) fn restored_at(&self) -> Option<Millis> {
-        self.find(OwnerObject::Claim(self.claims.restore_of_owner()?)).map(|listed| listed.modified)
+    /// Returns the versions of the configs that a generation has stored.
+    pub(super) fn config_versions(&self, generation: Generation) -> Vec<i64> {
+        let versions = self.objects.iter().filter_map(|(object, _)| match *object {
+            OwnerObject::Configs(writer, version) if writer == generation => Some(version),
+            _ => None,
+        });
+        versions.collect()
     }
 
     pub(super) fn find(&self, wanted: OwnerObject) -> Option<&ObjectInfo> {
@@ -63,7 +66,7 @@ pub(super) async fn read(bucket: &Bucket, object: OwnerObject) -> Result<Bytes, 
 pub fn read_claims(bucket: &Bucket) -> BoxFuture<'_, Result<Claims, String>> {
     Box::pin(async {
         let mut directory = Directory::default();
-        directory.refresh(bucket).await.map_err(|error| error.to_string())?;
+        directory.refresh(bucket).await?;
         Ok(directory.claims)
     })
 }

@@ -2,28 +2,20 @@
 //! taken over. The owner is named by *claims*, objects that are numbered by their *generation*, of which the
 //! highest counts.
 //!
-//! The task runs a *round* periodically, and whenever a caller of [`Owner`] waits for a confirmation:
+//! The task runs a *round* periodically, and whenever a caller of `Owner` waits for a confirmation:
 //!
 //! 1. If this cluster was the owner in the last round and a *heartbeat* is due, replace this broker's
 //!    heartbeat object. A restore watches these objects to tell whether the cluster is still running.
-//! 2. List the claims. If there is none, write the first one.
-//! 3. Publish the result to the [`Owner`]. Ownership counts only after a heartbeat in that generation, so a
+//! 2. List the claims. If this cluster has never had a bucket and there is none, write the first one.
+//! 3. Publish the result to the `Owner`. Ownership counts only after a heartbeat in that generation, so a
 //!    round that first finds the claim reports `AwaitingHeartbeat`, and the next one follows at once.
 //!
 //! The old heartbeat is read before it is replaced. If another process keeps writing it, a *clone* is running
-//! from a copy of this broker's disk. If it shows that the metadata was rolled back and has lost config
-//! changes, the round writes a *hold* object, which suspends the deletions of all brokers.
+//! from a copy of this broker's disk.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering, time::Duration};
 
-use bytes::Bytes;
-use ottla_bucket::{Bucket, BucketError};
-use ottla_metadata::{Configs, Image, ImageCell};
-use ottla_net::blocking::block_in_place;
-use ottla_replica_manager::ReplicaManager;
+use ottla_bucket::BucketError;
 use ottla_tiered_core::{
     names::ObjectNames,
     owner::{
@@ -31,7 +23,7 @@ use ottla_tiered_core::{
         heartbeat_interval_ms,
     },
 };
-use ottla_types::{Clock, Millis, WarnEachMinute, millis};
+use ottla_types::{Millis, WarnEachMinute, millis};
 use tokio::{
     sync::watch::Receiver,
     time::{sleep, timeout},
@@ -39,10 +31,10 @@ use tokio::{
 use tracing::{info, warn};
 
 use super::{
-    CLONED, Owner, Ownership, OwnershipStatus, Round,
+    CLONED, Ownership, OwnershipStatus, Round, RoundContext,
     directory::{self, Directory},
+    rollback,
 };
-use crate::{TieringMetrics, metadata::RemoteMetadataLog};
 
 /// Maximum number of partitions whose last segment is looked up before this cluster claims a bucket that has
 /// no owner.
@@ -51,28 +43,11 @@ const SAMPLES: usize = 16;
 /// Shortest time between two rounds. Confirmations within it share a round.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Minimum time in ms between the previous heartbeat and one that a config change triggers. Google Cloud
-/// Storage allows only one write per second to an object.
-const AFTER_CONFIGS_MS: i64 = 1000;
-
-/// The parts of the broker that the rounds use.
-pub(crate) struct RoundContext<'a> {
-    pub(crate) owner: &'a Owner,
-    pub(crate) bucket: &'a Bucket,
-    pub(crate) image: &'a Arc<ImageCell>,
-    pub(crate) metadata: &'a RemoteMetadataLog,
-    pub(crate) replicas: &'a ReplicaManager,
-    pub(crate) counts: &'a TieringMetrics,
-    pub(crate) clock: &'a dyn Clock,
-}
-
 struct Rounds<'a> {
     context: &'a RoundContext<'a>,
     directory: Directory,
     /// The last heartbeat that this process has tried to write.
     heartbeat: Heartbeat,
-    /// The configs whose checksum that heartbeat has.
-    configs: Arc<Configs>,
     /// The generation of that heartbeat, and the clone detection for its object.
     watch: Option<(Generation, CloneWatch)>,
     /// Monotonic time at which that heartbeat began. `None` if it has failed.
@@ -90,7 +65,6 @@ pub(crate) async fn run(context: &RoundContext<'_>, process: u64) {
         context,
         directory: Directory::default(),
         heartbeat: Heartbeat { process, ..Heartbeat::default() },
-        configs: Arc::default(),
         watch: None,
         written: None,
         store_now: None,
@@ -100,15 +74,12 @@ pub(crate) async fn run(context: &RoundContext<'_>, process: u64) {
     loop {
         let number = owner.begun.fetch_add(1, Ordering::SeqCst) + 1;
         let catalogs = context.metadata.changes();
+        *owner.running_since.lock() = Some(tokio::time::Instant::now());
         let status =
             Box::pin(rounds.round()).await.unwrap_or_else(|error| OwnershipStatus::Failed(error.to_string()));
+        *owner.running_since.lock() = None;
         rounds.report(&status);
-        owner.last_round.send_replace(Round {
-            number,
-            status: status.clone(),
-            store_now: rounds.store_now,
-            restored_at: rounds.directory.restored_at(),
-        });
+        owner.last_round.send_replace(Round { number, status: status.clone(), store_now: rounds.store_now });
         sleep(PAUSE).await;
         tokio::select! {
             () = owner.wants_round.notified() => {}
@@ -121,7 +92,7 @@ impl Rounds<'_> {
     /// Runs one round. The claims are read after the heartbeat is written, so that either a concurrent
     /// takeover sees the heartbeat, or this broker sees its claim.
     async fn round(&mut self) -> Result<OwnershipStatus, BucketError> {
-        let bucket = self.context.bucket;
+        let bucket = &self.context.owner.bucket;
         let Some(identity) = self.context.owner.identity() else {
             return Ok(OwnershipStatus::CatalogNotReady);
         };
@@ -139,7 +110,7 @@ impl Rounds<'_> {
         Ok(match (self.directory.claims.generation_of(&identity), self.watch) {
             (Err(reason), _) => OwnershipStatus::Refused(reason),
             (Ok(generation), Some((_, watch))) if owned_generation == Some(generation) => {
-                self.status_as_owner(generation, &watch)
+                self.status_as_owner(generation, watch.clones()).await?
             }
             (Ok(_), _) => OwnershipStatus::AwaitingHeartbeat,
         })
@@ -147,40 +118,44 @@ impl Rounds<'_> {
 
     /// Returns the status when the newest claim is this cluster's and this broker has written its heartbeat.
     /// Also takes the object store's time from that heartbeat.
-    fn status_as_owner(&mut self, generation: Generation, watch: &CloneWatch) -> OwnershipStatus {
+    async fn status_as_owner(
+        &mut self,
+        generation: Generation,
+        clones: CloneStatus,
+    ) -> Result<OwnershipStatus, BucketError> {
         let object = OwnerObject::Heartbeat(generation, self.context.replicas.node());
         let Some(listed) = self.directory.find(object) else {
             self.written = None;
-            let name = object.name(self.context.bucket.prefix());
-            return OwnershipStatus::Failed(format!(
-                "the store does not list {name} after its write. Check the store"
-            ));
+            let name = object.name(self.context.owner.bucket.prefix());
+            let reason = format!("the store does not list {name} after its write. Check the store");
+            return Ok(OwnershipStatus::Failed(reason));
         };
         self.store_now = Some(listed.modified);
-        let has_hold = self.directory.find(OwnerObject::Hold(generation)).is_some();
-        match watch.clones() {
-            CloneStatus::This => OwnershipStatus::Refused(CLONED.to_owned()),
-            clones => OwnershipStatus::Owns(Ownership { generation, clones, has_hold }),
+        if clones == CloneStatus::This {
+            return Ok(OwnershipStatus::Refused(CLONED.to_owned()));
         }
+        let is_rolled_back = rollback::is_rolled_back(self.context, &self.directory, generation).await?;
+        Ok(OwnershipStatus::Owns(Ownership { generation, clones, is_rolled_back }))
     }
 
     /// Writes the first claim of a bucket that has no owner. A wrong URL or a missing mount looks like such a
     /// bucket too, so this first looks for some segments that the catalog (`__remote_log_metadata`) lists.
-    /// Returns the status of the round instead of claiming if the catalog is not ready, or if this may be the
-    /// wrong bucket.
+    /// Without any, only a cluster that has never owned a bucket claims it. Returns the status of the round
+    /// instead of claiming if the catalog is not ready, or if this may be the wrong bucket.
     async fn claim_unowned(
         &mut self,
         identity: &ClusterIdentity,
     ) -> Result<Option<OwnershipStatus>, BucketError> {
-        let RoundContext { bucket, metadata, .. } = *self.context;
+        let RoundContext { owner, metadata, .. } = *self.context;
+        let bucket = &owner.bucket;
         if !metadata.is_read(identity.incarnation) {
             return Ok(Some(OwnershipStatus::CatalogNotReady));
         }
         let samples = self.sample_manifests();
-        if samples.is_empty() && self.has_lost_records() {
+        if samples.is_empty() && rollback::has_owned_bucket(&owner.image.get()) {
             return Ok(Some(OwnershipStatus::Refused(
-                "the bucket has no owner, and this broker has lost records. Check ottla.remote.storage.url and \
-                 its mount. If they are right, run ottla remote claim"
+                "the bucket has no owner, but this cluster has used a bucket before. Check \
+                 ottla.remote.storage.url and its mount. If they are right, run ottla remote claim"
                     .to_owned(),
             )));
         }
@@ -204,47 +179,33 @@ impl Rounds<'_> {
         Ok(None)
     }
 
-    /// True if a replica has lost records that may be in a bucket. The catalog may have been lost along with
-    /// them, so an empty catalog proves nothing.
-    fn has_lost_records(&self) -> bool {
-        let mut has_loss = false;
-        self.context.replicas.each(|replica| {
-            has_loss |= replica.view().has_loss && (replica.tiering().is_some() || replica.is_backed_up());
-        });
-        has_loss
-    }
-
     /// Returns the name of the last uploaded manifest of up to [`SAMPLES`] partitions.
     fn sample_manifests(&self) -> Vec<String> {
-        let RoundContext { bucket, metadata, .. } = *self.context;
+        let RoundContext { owner, metadata, .. } = *self.context;
         let manifest = |id| {
             let last = metadata.with_segments(id, |segments| segments.finished().next_back())??;
-            ObjectNames::for_segment(bucket.prefix(), &last).ok().map(|names| names.manifest)
+            ObjectNames::for_segment(owner.bucket.prefix(), &last).ok().map(|names| names.manifest)
         };
         metadata.partitions().into_iter().filter_map(manifest).take(SAMPLES).collect()
     }
 
     /// Reads this broker's heartbeat, and replaces it.
     async fn write_heartbeat_if_due(&mut self, generation: Generation) -> Result<(), BucketError> {
-        let RoundContext { bucket, replicas, clock, .. } = *self.context;
+        let RoundContext { owner, replicas, clock, .. } = *self.context;
+        let bucket = &owner.bucket;
         let now = clock.ticks();
         // Each generation has its own heartbeat object, so a new generation needs a new watch and an
         // immediate heartbeat.
         let watch = self.watch.filter(|(watched, _)| *watched == generation).map(|(_, watch)| watch);
-        if watch.is_some() && now < self.next_heartbeat_at() {
+        let is_required = owner.needs_heartbeat.swap(false, Ordering::SeqCst);
+        if watch.is_some() && !is_required && now < self.next_heartbeat_at() {
             return Ok(());
         }
         self.written = None;
         let object = OwnerObject::Heartbeat(generation, replicas.node());
         let stored = Heartbeat::decode(&directory::read(bucket, object).await?);
-        let image = self.context.image.get();
-        self.prepare_heartbeat(&image);
-        // Ignore the heartbeat of a running clone, which has its own metadata log with unrelated offsets.
-        let earlier = stored.filter(|stored| watch.is_none() || stored.process == self.heartbeat.process);
-        if earlier.is_some_and(|earlier| self.heartbeat.is_rollback_of(&earlier, image.configs_offset)) {
-            // Write the hold first, because the new heartbeat overwrites the evidence of the rollback.
-            bucket.put(&OwnerObject::Hold(generation).name(bucket.prefix()), Bytes::new()).await?;
-        }
+        self.heartbeat.sequence += 1;
+        self.heartbeat.interval_ms = self.interval_ms();
         let mut watch =
             watch.unwrap_or_else(|| CloneWatch::new(self.heartbeat.process, stored, clock.ticks()));
         watch.record_read(stored, now);
@@ -254,35 +215,18 @@ impl Rounds<'_> {
         Ok(())
     }
 
-    /// Prepares the next heartbeat. Every image that this process sees includes its own broker registration.
-    fn prepare_heartbeat(&mut self, image: &Image) {
-        if !Arc::ptr_eq(&image.configs, &self.configs) {
-            self.heartbeat.configs = block_in_place(|| checksum(&image.configs));
-            self.configs = Arc::clone(&image.configs);
-        }
-        let registration = image.brokers.get(&self.context.replicas.node());
-        self.heartbeat.sequence += 1;
-        self.heartbeat.interval_ms = self.interval_ms();
-        self.heartbeat.broker_epoch = registration.map_or(image.position.offset, |own| own.epoch);
-        self.heartbeat.metadata_offset = image.position.offset;
-    }
-
     fn interval_ms(&self) -> i64 {
         heartbeat_interval_ms(self.context.replicas.config().remote.task_interval_ms)
     }
 
     /// Returns the monotonic time of the next heartbeat.
     fn next_heartbeat_at(&self) -> Millis {
-        let is_current = Arc::ptr_eq(&self.context.image.get().configs, &self.configs);
-        let interval_ms = self.heartbeat.interval_ms;
-        let pause_ms = if is_current { interval_ms } else { interval_ms.min(AFTER_CONFIGS_MS) };
-        self.written.map_or(Millis(0), |written| written.plus(pause_ms))
+        self.written.map_or(Millis(0), |written| written.plus(self.heartbeat.interval_ms))
     }
 
     /// Waits until the next periodic round is due.
     async fn pause(&self, status: &OwnershipStatus, mut catalogs: Receiver<()>) {
         let interval = millis(self.interval_ms());
-        let mut images = self.context.image.watch();
         match status {
             OwnershipStatus::AwaitingHeartbeat => {}
             OwnershipStatus::CatalogNotReady => _ = timeout(interval, catalogs.changed()).await,
@@ -290,11 +234,7 @@ impl Rounds<'_> {
             OwnershipStatus::Failed(_) => sleep(interval / 4).await,
             OwnershipStatus::Refused(_) => sleep(interval).await,
             OwnershipStatus::Owns(_) => {
-                // Recompute the wait after each metadata change, because new configs make the heartbeat due
-                // sooner.
-                while let pause_ms @ 1.. = self.next_heartbeat_at().since(self.context.clock.ticks()) {
-                    let _ = timeout(millis(pause_ms), images.changed()).await;
-                }
+                sleep(millis(self.next_heartbeat_at().since(self.context.clock.ticks()).max(0))).await;
             }
         }
     }
@@ -302,7 +242,8 @@ impl Rounds<'_> {
     /// Updates the metrics, and logs when a problem begins or ends. Failures of the store are logged by the
     /// callers.
     fn report(&self, status: &OwnershipStatus) {
-        let RoundContext { bucket, counts, clock, .. } = *self.context;
+        let RoundContext { owner, counts, clock, .. } = *self.context;
+        let bucket = &owner.bucket;
         match status {
             OwnershipStatus::CatalogNotReady
             | OwnershipStatus::AwaitingHeartbeat
@@ -331,11 +272,4 @@ impl Rounds<'_> {
             }
         }
     }
-}
-
-fn checksum(configs: &Configs) -> u32 {
-    let mut texts = configs.iter().flat_map(|(resource, values)| {
-        values.iter().flat_map(move |(key, value)| [&*resource.name, &**key, &**value])
-    });
-    Heartbeat::checksum(&mut texts)
 }

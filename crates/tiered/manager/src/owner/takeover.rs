@@ -45,11 +45,10 @@ impl Takeover {
     pub fn begin(bucket: &Bucket) -> BoxFuture<'_, Result<Self, String>> {
         Box::pin(async {
             let mut directory = directory::Directory::default();
-            directory.refresh(bucket).await.map_err(|error| error.to_string())?;
+            directory.refresh(bucket).await?;
             let last_write = directory.objects.iter().map(|(_, listed)| listed.modified).max();
-            let claims = directory.claims;
-            let heartbeats = heartbeats(bucket, claims.newest()).await?;
-            Ok(Self { claims, heartbeats, last_write })
+            let heartbeats = heartbeats(bucket, directory.claims.newest()).await?;
+            Ok(Self { claims: directory.claims, heartbeats, last_write })
         })
     }
 
@@ -131,13 +130,10 @@ impl Takeover {
             let name = |generation| OwnerObject::Claim(generation).name(bucket.prefix());
             let next =
                 newest.checked_add(1).ok_or_else(|| format!("{} is invalid. Delete it", name(newest)))?;
-            match bucket.create(&name(next), Claim { identity, parent }.encode()).await {
-                Ok(true) => Ok(next),
-                Ok(false) => {
-                    Err(format!("another cluster has just claimed {bucket}. Stop it, and try again"))
-                }
-                Err(error) => Err(error.to_string()),
+            if bucket.create(&name(next), Claim { identity, parent }.encode()).await? {
+                return Ok(next);
             }
+            Err(format!("another cluster has just claimed {bucket}. Stop it, and try again"))
         })
     }
 }
@@ -147,16 +143,14 @@ async fn heartbeats(
     bucket: &Bucket,
     wanted_generation: Option<Generation>,
 ) -> Result<BTreeMap<NodeId, Bytes>, String> {
-    let listing =
-        bucket.list(&OwnerObject::directory(bucket.prefix())).await.map_err(|error| error.to_string())?;
+    let listing = bucket.list(&OwnerObject::directory(bucket.prefix())).await?;
     let mut heartbeats = BTreeMap::new();
     for listed in listing {
         if let Some(object @ OwnerObject::Heartbeat(generation, node)) =
             OwnerObject::parse(bucket.prefix(), &listed.name)
             && Some(generation) == wanted_generation
         {
-            heartbeats
-                .insert(node, directory::read(bucket, object).await.map_err(|error| error.to_string())?);
+            heartbeats.insert(node, directory::read(bucket, object).await?);
         }
     }
     Ok(heartbeats)

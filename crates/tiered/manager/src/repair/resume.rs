@@ -10,6 +10,7 @@
 //! | The log is behind the bucket | Discard it, and continue after the last remote segment |
 //! | The log is empty, and ends before deleted segments | Start after them, so that no offset is reused |
 //! | The oldest local segments are lost, but were uploaded | Serve them from the bucket |
+//! | Some of them were not uploaded | Wait for the files, or for an operator's consent to skip them |
 //! | They are lost, and all remote segments are deleted | Advance the log start |
 //!
 //! No records are downloaded. The replica only needs a *remote prefix*: the offsets, leader epochs and
@@ -29,17 +30,20 @@ use ottla_tiered_core::{
     repair::{PendingLeaderStep, drop_late_uploads, is_log_behind_segment, plan, resumed_prefix},
     scan::RecoveredLog,
 };
-use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, REMOTE_METADATA_TOPIC};
 use tracing::warn;
 
 use super::inventory;
 use crate::{
-    scan,
+    log_start, scan,
     shared::{JobContext, NO_DISK},
 };
 
 /// The remedy that is logged if the newest remote segment is corrupt.
 const REPAIR_OBJECTS: &str = "Restore the segment's objects, or delete them to discard its records";
+/// The error of a replica that has lost records, if its broker may be connected to the wrong bucket.
+const NO_CLAIM: &str = "the bucket has no claim of this cluster. Check ottla.remote.storage.url and its \
+                        mount. If they are right, run ottla remote claim";
 
 /// Brings the log up to date with the bucket. Returns false if the replica must wait for its next leader
 /// epoch.
@@ -49,7 +53,15 @@ const REPAIR_OBJECTS: &str = "Restore the segment's objects, or delete them to d
 pub(super) async fn catch_up(shared: &JobContext, pending_leader: &PendingLeader) -> Result<bool, String> {
     // Segments of other clusters are recognized with the help of the topic id of `__remote_log_metadata`.
     // Outdated cluster metadata may lack that topic, so have it created.
+    let has_catalog = shared.replicas.image().topic(REMOTE_METADATA_TOPIC).is_some();
     shared.metadata.want_topic();
+    // An empty listing of the wrong bucket proves nothing, so a replica with lost records needs a *claim*,
+    // the object with which a cluster becomes the owner of a bucket.
+    let needs_claim =
+        has_catalog && pending_leader.replica.view().has_loss && shared.owner.generation().is_none();
+    if needs_claim && shared.owner.history().await?.incarnations().is_empty() {
+        return Err(NO_CLAIM.to_owned());
+    }
     let catalog = shared
         .metadata
         .with_segments(pending_leader.replica.id(), PartitionSegments::clone)
@@ -70,11 +82,14 @@ pub(super) async fn catch_up(shared: &JobContext, pending_leader: &PendingLeader
     let deleted_end = inventory.deleted_end(&catalog);
     let prefix = match plan(&state, pending_leader.leader_epoch, &intact, deleted_end) {
         PendingLeaderStep::SkipEpochs(used) => {
-            return skip_epochs(shared, pending_leader, used).await.map(|()| false);
+            skip_epochs(shared, pending_leader, used).await?;
+            let name = pending_leader.replica.name();
+            warn!("The metadata of {name} is older than its records, so it skips their leader epoch {used}");
+            return Ok(false);
         }
         PendingLeaderStep::ContinueAfter(last) => {
             let end = last.offsets.end;
-            read_remote_prefix(shared, log, intact, end, (&catalog, deleted_end)).await?
+            read_remote_prefix(shared, log, intact, end, deleted_end).await?
         }
         PendingLeaderStep::StartAt(start) => RemotePrefix::empty_at(start),
         PendingLeaderStep::AttachRemotePrefix(last) => {
@@ -119,13 +134,20 @@ async fn attach_remote_prefix(
     last: &RemoteSegment,
     intact: &[RemoteSegment],
 ) -> Result<(), String> {
-    let read = scan::indexes(&shared.bucket, last).await.map_err(|error| error.to_string())?;
+    let read = scan::indexes(&shared.bucket, last).await?;
     let indexes = read.map_err(|corruption| format!("{corruption}. {REPAIR_OBJECTS}"))?;
     let end = last.offsets.end.min(log.local_start);
     let log_start = pending_leader.replica.view().log_start;
     let prefix =
         RecoveredLog::prefix_of(log, log_start, intact, last, &indexes.epochs, indexes.producers_before(end));
     if prefix.has_records() {
+        if end < log.local_start && !pending_leader.replica.settings().unclean_election {
+            return Err(format!(
+                "its files with the offsets {end} to {} are lost, and were not uploaded. Restore the files, or \
+                 set unclean.leader.election.enable=true on the topic to accept their loss",
+                log.local_start - 1
+            ));
+        }
         let placeholder_batches = placeholder_batches(&prefix, log.local_start, Millis(last.max_timestamp)).ok_or_else(|| {
             format!(
                 "its files with the offsets {end} to {} are lost, and no empty segment can replace them. Restore \
@@ -151,15 +173,18 @@ async fn read_remote_prefix(
     log: &Lineage,
     intact: Vec<RemoteSegment>,
     end: Offset,
-    (catalog, deleted_end): (&PartitionSegments, Offset),
+    deleted_end: Offset,
 ) -> Result<RemotePrefix, String> {
     let read = scan::recover_log(&shared.bucket, intact, log.log_start..log.local_start).await;
-    let (recovered, problems) = read.map_err(|error| error.to_string())?;
+    let (mut recovered, problems) = read?;
     if recovered.prefix.local_start != end {
         let corruption = problems.first().map_or("the last segment has wrong leader epochs", String::as_str);
         return Err(format!("{corruption}. {REPAIR_OBJECTS}"));
     }
-    resumed_prefix(log, recovered, catalog, deleted_end).map_err(|gap| {
+    let log_start = log_start::read(&shared.bucket, &recovered.segments, recovered.prefix.log_start).await?;
+    recovered.prefix.log_start = log_start.min(end);
+    recovered.prefix.epochs.advance_start(recovered.prefix.log_start);
+    resumed_prefix(log, recovered, deleted_end).map_err(|gap| {
         format!(
             "the bucket lacks the offsets {} to {}, and the outdated local log has some of them. Restore the \
              objects, or stop the broker and move the partition's directory away",
@@ -180,18 +205,12 @@ pub(super) async fn skip_epochs(
     let response = response.map_err(|error| format!("the request to the controller failed: {error}"))?;
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     let error = ErrorCode(partition.map_or(response.error_code, |partition| partition.error_code));
-    let Some(partition) = partition.filter(|partition| partition.leader_epoch > used) else {
+    if partition.is_none_or(|partition| partition.leader_epoch <= used) {
         return Err(format!(
             "leader epoch {used} was used before, and the controller did not assign a higher one ({error}). \
              Make an Ottla node of this version the active controller"
         ));
-    };
-    warn!(
-        "The metadata of {} is older than its records, which have leader epoch {used}. The partition \
-         continues with epoch {}",
-        pending_leader.replica.name(),
-        partition.leader_epoch
-    );
+    }
     Ok(())
 }
 

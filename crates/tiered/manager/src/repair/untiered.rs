@@ -10,7 +10,7 @@ use ottla_types::{TopicId, is_protected_topic};
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::{descriptions, shared::JobContext};
+use crate::{descriptions, notices, shared::JobContext};
 
 const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 /// Maximum wait for the listing during startup. After that, untiered topics lead without a check.
@@ -33,8 +33,8 @@ pub(crate) async fn described(shared: &JobContext, image: &Image) -> BTreeSet<To
     if untiered.is_empty() || shared.owner.is_restore_test() {
         return BTreeSet::new();
     }
-    let reason = match timeout(STARTUP_TIMEOUT, descriptions::list(&shared.bucket)).await {
-        Ok(Ok(listed)) => return &listed & &untiered,
+    let reason = match timeout(STARTUP_TIMEOUT, notices::list(&shared.bucket)).await {
+        Ok(Ok(listed)) => return listed.into_keys().filter(|id| untiered.contains(id)).collect(),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the object store does not respond. Check the object store".to_owned(),
     };
@@ -42,10 +42,14 @@ pub(crate) async fn described(shared: &JobContext, image: &Image) -> BTreeSet<To
     BTreeSet::new()
 }
 
-/// True if the bucket has an intact description of the topic that shows it as tiered.
-pub(super) async fn is_described_as_tiered(shared: &JobContext, id: TopicId) -> Result<bool, String> {
-    let stored = descriptions::read(&shared.bucket, id).await.map_err(|error| error.to_string())?;
-    Ok(stored
-        .and_then(Result::ok)
-        .is_some_and(|it| it.own.get(REMOTE_STORAGE_ENABLE).is_some_and(|text| is_on(text))))
+/// Fails if the bucket, which has newer segments than the local log, describes the topic as tiered.
+pub(super) async fn check(shared: &JobContext, id: TopicId) -> Result<(), String> {
+    let stored = descriptions::read(&shared.bucket, id).await?.and_then(Result::ok);
+    if stored.is_some_and(|it| it.own.get(REMOTE_STORAGE_ENABLE).is_some_and(|text| is_on(text))) {
+        return Err("its disks date from before tiering was enabled, and the bucket has newer records. Set \
+                    remote.storage.enable=true on the topic to continue after them, or \
+                    remote.log.delete.on.disable=true to discard them"
+            .to_owned());
+    }
+    Ok(())
 }

@@ -1,11 +1,7 @@
 //! Deletes all objects of a topic, after its grace period.
 
 use futures::FutureExt;
-use ottla_bucket::BucketError;
-use ottla_tiered_core::{
-    PartitionSegments, description, names,
-    sweep::{MAX_SEGMENTS, NoticeKind},
-};
+use ottla_tiered_core::{PartitionSegments, description, names, sweep::NoticeKind};
 use ottla_types::{REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId};
 use tracing::info;
 
@@ -20,7 +16,7 @@ use crate::{descriptions, expiry, metadata::NOT_READY, notices, scan, shared::Jo
 pub(super) async fn purge(shared: &JobContext, topic: TopicId) -> Result<(), String> {
     // A description in a newer format may contain a reason to keep the objects. Reading it fails, which stops
     // the purge.
-    descriptions::read(&shared.bucket, topic).await.map_err(|error| error.to_string())?;
+    descriptions::read(&shared.bucket, topic).await?;
     let catalog = shared.image.load().topic(REMOTE_METADATA_TOPIC).map(|catalog| catalog.id);
     let is_ready = catalog.is_some_and(|id| shared.metadata.is_read(id));
     let mut partitions = shared.metadata.partitions();
@@ -59,26 +55,18 @@ async fn delete_oldest_segments(shared: &JobContext, id: TopicPartitionId) -> Re
 /// notices that prove the topic's deletion are removed last.
 async fn delete_rest(shared: &JobContext, topic: TopicId) -> Result<(), String> {
     let bucket = &shared.bucket;
-    let to_message = |error: BucketError| error.to_string();
-    if let Some(name) = notices::tiered_topics(bucket).await.map_err(to_message)?.get(&topic) {
-        for partition in scan::partitions(bucket, name, topic).await.map_err(to_message)? {
-            for objects in
-                scan::list(bucket, name, TopicPartitionId { topic, partition }).await.map_err(to_message)?
-            {
+    if let Some(name) = notices::tiered_topics(bucket).await?.get(&topic) {
+        for partition in scan::partitions(bucket, name, topic).await? {
+            for objects in scan::list(bucket, name, TopicPartitionId { topic, partition }).await? {
                 let names = objects.names();
-                delete(shared, &[&names.manifest, &names.indexes, &names.log, &names.marker()]).await?;
+                let all = [&names.manifest, &names.indexes, &names.log, &names.log_start(), &names.marker()];
+                shared.owner.delete(&all.map(String::clone)).await?;
             }
         }
     }
-    let backup = bucket.list(&names::compacted_prefix(bucket.prefix(), topic)).await.map_err(to_message)?;
-    for batch in backup.chunks(MAX_SEGMENTS) {
-        delete(shared, &Vec::from_iter(batch.iter().map(|object| object.name.as_str()))).await?;
-    }
-    delete(shared, &[description::name(bucket.prefix(), topic).as_str()]).await?;
+    let backup = bucket.list(&names::compacted_prefix(bucket.prefix(), topic)).await?;
+    let mut names: Vec<String> = backup.into_iter().map(|object| object.name).collect();
+    names.push(description::name(bucket.prefix(), topic));
+    shared.owner.delete(&names).await?;
     notices::remove(bucket, topic, &[NoticeKind::Undeleted, NoticeKind::Deleted, NoticeKind::Purged]).await
-}
-
-async fn delete(shared: &JobContext, names: &[&str]) -> Result<(), String> {
-    shared.owner.confirm_deletions().await?;
-    shared.bucket.delete(names).await.map_err(|error| error.to_string())
 }

@@ -83,12 +83,12 @@ impl MissingTopicSweep {
         if trigger == self.trigger && shared.clock.ticks() < self.next_listing {
             return Ok(());
         }
-        let mut listed = notices::list(&shared.bucket).await.map_err(|error| error.to_string())?;
+        let mut listed = notices::list(&shared.bucket).await?;
         for id in trigger.missing.keys() {
             listed.entry(*id).or_default();
         }
         if trigger.removals > 0 {
-            add_late_uploads(shared, &mut listed).await.map_err(|error| error.to_string())?;
+            add_late_uploads(shared, &mut listed).await?;
         }
         // Of the topics that this broker is responsible for, keep those that are missing from the metadata,
         // and those that exist but still have a notice of their deletion.

@@ -2,9 +2,10 @@
 
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use ottla_config::Unit;
+use ottla_mirror_core::compare::DifferenceKind;
 use ottla_mirror_state::{Patterns, Values};
 
-use crate::commands::prompt::Consent;
+use crate::{commands::prompt::Consent, mirrors::parse_kind};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -55,6 +56,10 @@ pub enum Command {
         /// Does not wait, and works without the source. Records that were not copied yet will be missing
         #[arg(long)]
         emergency: bool,
+        /// Goes on despite these differences from the source: topics, records, groups, replicas, acls,
+        /// users or compaction
+        #[arg(long, value_name = "KIND,...", value_delimiter = ',', value_parser = parse_kind)]
+        accept: Vec<DifferenceKind>,
         /// Fails after this time
         #[arg(long, value_name = "DURATION", default_value = "5min", value_parser = seconds)]
         timeout: u32,
@@ -67,20 +72,25 @@ pub enum Command {
     Start {
         #[command(flatten)]
         selection: Selection,
+        /// With `acls`, lets the mirror add the ACLs that only the source has
+        #[arg(long, value_name = "KIND,...", value_delimiter = ',', value_parser = parse_kind)]
+        accept: Vec<DifferenceKind>,
+        /// Stops waiting for the comparison with the source after this time
+        #[arg(long, value_name = "DURATION", default_value = "5min", value_parser = seconds)]
+        timeout: u32,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Shows how to recover failed partitions. Changes them only with --truncate or --skip
-    #[command(after_help = "Examples:\n  ottla mirror recover old\n  ottla mirror recover old --truncate")]
+    /// Copies topics anew that differ from the source. Their old logs become stray directories
+    #[command(
+        after_help = "Examples:\n  ottla mirror recover old --dry-run\n  ottla mirror recover old --topics orders"
+    )]
     Recover {
         #[command(flatten)]
         selection: Selection,
-        /// Moves the records that the source lacks into files
-        #[arg(long)]
-        truncate: bool,
-        /// Continues without the records that the source has removed
-        #[arg(long)]
-        skip: bool,
+        /// Stops waiting for the comparison with the source after this time
+        #[arg(long, value_name = "DURATION", default_value = "5min", value_parser = seconds)]
+        timeout: u32,
         #[command(flatten)]
         consent: Consent,
     },
@@ -136,6 +146,13 @@ impl Command {
             | Self::Cutover { selection, .. }
             | Self::Start { selection, .. }
             | Self::Recover { selection, .. } => (&selection.name, selection.topics.as_ref()),
+        }
+    }
+
+    pub(super) fn accepted(&self) -> Vec<DifferenceKind> {
+        match self {
+            Self::Cutover { accept, .. } | Self::Start { accept, .. } => accept.clone(),
+            _ => Vec::new(),
         }
     }
 

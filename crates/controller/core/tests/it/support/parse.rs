@@ -61,8 +61,10 @@ pub(crate) fn parse_command(
             Command::BrokerLost { id, epoch: key(args, "epoch", epoch)?, since, evidence }
         }
         "mirror" => {
-            // Scripts write JSON with single quotes.
-            let change = args.next_pos().ok_or("a change is missing")?.replace('\'', "\"");
+            // Scripts write JSON with single quotes, and `ID` for the id of the topic `t`.
+            let id = state.image.topic("t").map(|topic| topic.id.to_string()).unwrap_or_default();
+            let change = args.next_pos().ok_or("a change is missing")?.replace("'ID'", &format!("'{id}'"));
+            let change = change.replace('\'', "\"");
             let json = bytes::Bytes::from(format!(r#"{{"mirror":"m","change":{change}}}"#));
             Command::AlterMirror(OttlaAlterMirrorRequest::default().with_json(json.into()))
         }

@@ -216,11 +216,6 @@ impl ScriptRunner {
                 let since_ms = EPOCH_MS + number(args, "since", 0i64)?;
                 ottla_groups::CommitMirroredOffsets { commit: self.commit(group, args)?, since_ms }.command()
             }
-            "lower" => {
-                let (topic, end) = parse_offset(required(args.next_pos(), "END")?)?;
-                let ends = [(ottla_types::TopicPartition::new(topic, end.partition), end.offset)];
-                ottla_groups::CapMirroredOffsets { group_id: group, ends: Arc::new(ends.into()) }.command()
-            }
             "fetch" => self.fetch(group, args)?.command(),
             "describe" => DescribeGroup(group).command(),
             "delete" => DeleteGroup(group).command(),

@@ -67,7 +67,8 @@ impl goldenscript::Runner for ScriptRunner {
             }
             "ids" => {
                 let count: i64 = required(args.next_pos(), "COUNT")?.parse()?;
-                self.ids.refill(100..100 + count);
+                let first = number(&mut args, "from", 100)?;
+                self.ids.refill(first..first + count);
                 String::new()
             }
             "version" => {

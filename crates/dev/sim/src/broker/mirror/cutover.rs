@@ -1,26 +1,14 @@
-//! The steps of a mirror's cutover. Simulates `cutover.rs` of `ottla-mirror-manager`.
-
-use std::collections::BTreeSet;
+//! The leaders' part of a planned cutover. Simulates `cutover.rs` of `ottla-mirror-manager`.
 
 use ottla_metadata::Image;
-use ottla_mirror_core::{
-    Action, Status,
-    cutover::{DrainCheck, SealedTopics},
-    drain::SourceLeaders,
-};
-use ottla_mirror_state::{
-    MirrorChange,
-    stored::{self, MirroredTopic},
-};
-use ottla_types::{MirrorState, TopicPartitionId};
+use ottla_mirror_core::{Status, drain::SourceLeaders};
+use ottla_types::TopicPartitionId;
 
-use super::{Broker, BrokerHandle, RETRY_MS};
+use super::BrokerHandle;
 use crate::{
-    InjectedBug,
     broker::REQUEST_TIMEOUT_MS,
-    env::Env,
     message::Message,
-    mirroring::{MIRROR, MirrorRequest, MirrorResponse, OUTSIDE, TOPICS, alteration},
+    mirroring::{MirrorRequest, MirrorResponse, OUTSIDE, TOPICS},
     replica::{PendingAck, SYNC_MS},
 };
 
@@ -31,47 +19,6 @@ fn leaders(image: &Image) -> SourceLeaders {
 }
 
 impl BrokerHandle {
-    pub(super) async fn finish_cutovers(self) {
-        loop {
-            if self.with(|broker, env| broker.is_first_broker(env)).await {
-                let topics = MirroredTopic::all(&*self.image().await, MIRROR);
-                if topics.iter().any(|topic| topic.state == MirrorState::Stopping) {
-                    self.finish_ready(&topics).await;
-                }
-            }
-            self.wait(3 * RETRY_MS).await;
-        }
-    }
-
-    /// Makes a topic writable once the leaders of all its partitions are ready.
-    async fn finish_ready(&self, topics: &[MirroredTopic]) {
-        let DrainCheck { shortened, intact } =
-            DrainCheck::from_responses(topics, &self.ask_brokers(&Action::Describe).await);
-        for (topic, epoch) in shortened {
-            self.ask_controller(alteration(MirrorChange::Cancel(topic, epoch))).await;
-        }
-        let mut ended = SealedTopics::from_responses(
-            topics,
-            &self.ask_brokers(&Action::WriteCutoverMarkers(intact)).await,
-        );
-        if ended.ready.is_empty() {
-            return;
-        }
-        let answers = self.ask_brokers(&Action::LowerOffsets(ended.ends.clone())).await;
-        if ended.on_offsets_lowered(&answers).is_ok() {
-            self.ask_controller(alteration(MirrorChange::Finish(ended.ready))).await;
-        }
-    }
-
-    /// Writes the cutover markers to the partitions of the stopping topics that this broker leads.
-    pub(super) async fn end_copies(&self, names: BTreeSet<String>) -> Status {
-        let ended = self.with(move |broker, env| {
-            let all: Vec<_> = broker.replicas.keys().copied().collect();
-            all.into_iter().filter(|tp| broker.end_copy(env, *tp, &names).is_some()).collect()
-        });
-        self.await_durable(ended.await).await
-    }
-
     /// Compares the partitions that this broker leads with their current end offsets in the source cluster.
     pub(super) async fn measure(&self) -> Option<Status> {
         let view = self.refresh().await?;
@@ -145,26 +92,5 @@ impl BrokerHandle {
             },
         )
         .await
-    }
-}
-
-impl Broker {
-    fn is_first_broker(&self, env: &Env<'_>) -> bool {
-        let first = self.image.brokers.values().find(|it| it.is_active());
-        first.is_some_and(|it| it.id == self.id) && self.has_session(env.now)
-    }
-
-    /// Writes all cutover markers of a partition. Returns `None` unless this broker leads the partition and
-    /// its mirror is stopping.
-    fn end_copy(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, names: &BTreeSet<String>) -> Option<()> {
-        let name = names.get(&*self.image.topic_by_id(tp.topic)?.name)?;
-        let copy = MirroredTopic::find(&self.image, MIRROR, name)?;
-        let old_ids = stored::old_producer_ids(&self.image);
-        let old_ids = if env.has_bug(InjectedBug::KeepCopiedProducers) { 0 } else { old_ids };
-        let (replica, log) = if env.hangs { None } else { self.replica(tp) }?;
-        if copy.lacks_drained(tp.partition, log.end()) {
-            return None;
-        }
-        replica.end_copy(env, log, old_ids)
     }
 }

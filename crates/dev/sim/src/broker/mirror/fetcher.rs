@@ -4,7 +4,9 @@
 //! Simulates `routes.rs`, `fetcher.rs` and `fetcher/align.rs` of `ottla-mirror-manager`.
 
 use bytes::Bytes;
-use ottla_mirror_core::{Cursor, CursorParams, MirrorProblem, Progress, SourceLog, next_epoch_to_ask};
+use ottla_mirror_core::{
+    Cursor, CursorParams, MirrorProblem, Progress, SourceLog, SourceOffsets, next_epoch_to_ask,
+};
 use ottla_mirror_state::{MirrorChange, stored::MirroredTopic};
 use ottla_records::{BatchBuilder, Producer};
 use ottla_storage_core::marker;
@@ -56,16 +58,13 @@ impl BrokerHandle {
         while self.with(move |it, _| it.replicas.get(&tp).is_some_and(|it| it.partition.leads_mirror())).await
         {
             let problem = match self.with(move |broker, _| broker.job(tp)).await {
-                Some(job) => match self.run_job(job).await {
-                    Ok(()) => MirrorProblem::Unchecked,
-                    Err(problem) => self.with(move |it, env| it.truncate_if_allowed(env, job, problem)).await,
-                },
+                Some(job) => self.run_job(job).await.err().unwrap_or(MirrorProblem::Unchecked),
                 None => MirrorProblem::of_code(ErrorCode::LEADER_NOT_AVAILABLE),
             };
             let reported = problem.clone();
             self.with(move |broker, env| {
                 env.trace_line(|| format!("cannot copy {}: {reported:?}", short_name(tp)));
-                broker.progress(tp).problem = Some(reported);
+                broker.progress(tp).record_problem(reported);
             })
             .await;
             match (problem, self.image().await.topic_by_id(tp.topic)) {
@@ -116,15 +115,17 @@ impl BrokerHandle {
         };
         self.with(move |broker, env| {
             broker.progress(job.tp).record_source_end(end, env.wall);
+            let progress = broker.progress(job.tp).clone();
             let (_, log) = broker.replica(job.tp).ok_or_else(out_of_date)?;
             let header =
                 |batch: &Batch| ottla_records::Batch::parse(&encode(batch), 0).expect("it is whole").header;
             if env.has_bug(InjectedBug::SkipComparison) {
                 let source = SourceLog { start, end, epoch_end: ottla_storage_core::EpochEnd::UNKNOWN };
-                return Cursor::align(job.terms, &local, &source, &|_| Ok(None));
+                let terms = CursorParams { start_epoch: None, ..job.terms };
+                return Cursor::align(terms, &local, &source, &progress, &|_| Ok(None));
             }
             let batch_at = |offset| Ok(log.read(offset, Offset::MAX, 1).first().map(header));
-            Cursor::align(job.terms, &local, &SourceLog { start, end, epoch_end }, &batch_at)
+            Cursor::align(job.terms, &local, &SourceLog { start, end, epoch_end }, &progress, &batch_at)
         })
         .await
     }
@@ -146,9 +147,8 @@ impl Broker {
             leader_epoch: self.replicas.get(&tp)?.partition.leads()?,
             start_epoch: copy.start_epoch,
             tombstone_ms: None,
-            follows_deletions: true,
             complete_at: None,
-            consent: copy.consent(tp.partition),
+            holds_positions: false,
         };
         let job = Job {
             tp,
@@ -180,7 +180,9 @@ impl Broker {
         }
         let seen = cursor.log_end();
         let records = found.batches.iter().map(encode).collect::<Vec<_>>().concat().into();
-        let accepted = cursor.accept(&records, found.high_watermark, self.progress(job.tp), env.wall);
+        // No marker is ever compacted away here, so the source's last stable offset is not needed.
+        let source = SourceOffsets { start: found.log_start, stable: 0, end: found.high_watermark };
+        let accepted = cursor.accept(&records, source, self.progress(job.tp), env.wall);
         if accepted.start.is_some() || !accepted.batches.is_empty() {
             let (replica, log) = self.copy(env, job, seen).ok_or_else(out_of_date)?;
             let is_accepted = |it: &&Batch| {
@@ -192,19 +194,5 @@ impl Broker {
         accepted.problem.map_or(Ok(()), Err)?;
         cursor.confirm(self.progress(job.tp), env.wall);
         Ok(cursor)
-    }
-
-    /// Removes the records that the source lacks, if the operator has agreed. Returns the remaining problem.
-    fn truncate_if_allowed(&mut self, env: &mut Env<'_>, job: Job, problem: MirrorProblem) -> MirrorProblem {
-        let Some(truncated_range) = problem.truncatable_range() else { return problem };
-        let consent = if env.has_bug(InjectedBug::AssumeConsent) {
-            problem.consent_to_truncate()
-        } else {
-            job.terms.consent
-        };
-        let Some(offset) = problem.truncation(consent) else { return problem };
-        let Some((replica, log)) = self.copy(env, job, truncated_range.end) else { return out_of_date() };
-        replica.truncate_copy(env, log, offset);
-        MirrorProblem::NeedsEpoch(job.terms.leader_epoch)
     }
 }

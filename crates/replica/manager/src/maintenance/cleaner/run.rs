@@ -171,7 +171,7 @@ impl CleanerRun<'_> {
         let image = self.registry.image();
         let id = self.replica.id();
         let partition = image.partition_by_id(id.topic, id.partition);
-        partition.is_some_and(|partition| partition.may_remove_tombstones())
+        partition.is_some_and(|it| it.may_remove_tombstones()) && !self.replica.has_tombstone_guard()
     }
 
     fn cleaning_params(&self) -> Result<CleaningParams, AbortReason> {

@@ -5,33 +5,26 @@
 //! partition and calls these methods, and the local followers replicate the result as usual.
 //!
 //! While the topic is mirrored, the mirror reads the state of the log ([`Replica::mirrored_log`]), compares
-//! it with the source's, and then appends batches or truncates a diverging end. It holds no lock in between,
-//! so it passes the [`LogEnd`] that it saw, and the change is refused if the log or its leader has changed.
+//! it with the source's, and then appends batches. It holds no lock in between, so it passes the [`LogEnd`]
+//! that it saw, and the change is refused if the log or its leader has changed.
 //!
-//! The cutover ends the mirroring and makes the topic writable. Before clients may write:
-//!
-//! 1. [`Replica::write_cutover_markers`] appends abort markers. They end the transactions that the source has
-//!    left open, and reset the producers whose ids this cluster may have issued too.
-//! 2. [`Replica::make_mirrored_log_durable`] lets the mirror wait until the log is replicated and synced.
-//!
-//! An election that loses records can also lose these markers, in which case the new leader writes them again
-//! ([`Replica::restore_cutover_markers`]).
+//! The cutover ends the mirroring and makes the topic writable. It needs no step of the mirror, because each
+//! new leader aborts the transactions that the source has left open ([`Replica::write_cutover_markers`]).
 
-use std::{path::PathBuf, sync::Arc};
+use std::sync::Arc;
 
-use ottla_records::{Batch, BatchBuilder, StampedBatch};
+use ottla_records::{Batch, StampedBatch};
 use ottla_replica_core::{Effects, MirroredLog};
 use ottla_storage::Log;
-use ottla_storage_core::{BatchInfo, TransactionEnd, TransactionOutcome, marker};
-use ottla_types::{LeaderEpoch, Offset, ProducerId};
+use ottla_storage_core::{BatchInfo, ProducerState, TransactionEnd};
+use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, is_old_producer_id};
 
+use super::transactions::abort_markers;
 use crate::{DiskState, FrameRef, PendingAck, Replica, partition::Locked};
 
 /// Above this many uncommitted bytes, a mirror waits for the followers, which could otherwise fall out of the
 /// ISR.
 const MAX_UNCOMMITTED_BYTES: usize = 64 << 20;
-/// Maximum number of markers in one append.
-const MAX_MARKERS: usize = 1000;
 
 /// The end of a leader's log as the mirror last saw it. A change fails if the log no longer ends there.
 #[derive(Clone, Copy, Debug)]
@@ -96,11 +89,7 @@ impl Replica {
                 return Err(MirrorWriteError::Memory);
             }
             if let Some(start) = start {
-                effects.truncate_fully_at = Some(start);
-                self.perform(state, effects);
-                if state.partition.log_end() != start {
-                    return Err(MirrorWriteError::Disk);
-                }
+                self.reset_mirrored(state, start, effects)?;
             }
             self.write_mirrored(state, batches, frame, effects)
         })
@@ -118,116 +107,115 @@ impl Replica {
         });
     }
 
-    /// Truncates the log at `offset`, which must not be [unsafe to truncate](Self::is_unsafe_to_truncate).
-    /// Returns the directory in which the removed segments are preserved.
+    /// Aborts all open transactions before the mirror continues at `gap_end`, because the source has deleted
+    /// the offsets before it, which may have held their markers. Returns the new end of the log.
+    ///
+    /// The markers take the first offsets of the gap, and the epoch of the last batch. If they do not fit,
+    /// the log is replaced by an empty one at `gap_end`, unless it has its own retention. Such a log outlives
+    /// the source's, so its other transactions stay open instead.
     ///
     /// # Errors
     /// [`MirrorWriteError`].
-    pub fn truncate_mirrored(
-        &self,
+    pub fn abort_in_gap(
+        self: &Arc<Self>,
         expected_end: LogEnd,
-        offset: Offset,
-    ) -> Result<PathBuf, MirrorWriteError> {
-        let mut path = PathBuf::new();
+        gap_end: Offset,
+    ) -> Result<LogEnd, MirrorWriteError> {
+        let mut end = expected_end;
         self.change_mirrored_log(&mut |state, effects| {
-            if !state.partition.accepts_mirrored(expected_end.leader_epoch, expected_end.offset) {
+            if !state.partition.accepts_mirrored(end.leader_epoch, end.offset) {
                 return Err(MirrorWriteError::OutOfDate);
             }
-            let log = state.log.as_ref().ok_or(MirrorWriteError::OutOfDate)?;
-            let kept = self.location().dir.activity.run_long(|| log.keep_segments(offset..Offset::MAX));
-            path = kept
-                .inspect_err(|error| self.handle_storage_error(error))
-                .map_err(|_| MirrorWriteError::Disk)?;
-            // A producer's write from before the topic became a mirror topic may still be waiting for a sync.
-            // It must fail, because its records may be among those that are truncated now.
-            let location = self.location();
-            location.dir.syncer.fail_waiting(&location.reader);
-            effects.truncate_to = Some(offset);
-            self.perform(state, effects);
-            if state.partition.log_end() == offset { Ok(()) } else { Err(MirrorWriteError::Disk) }
-        })?;
-        Ok(path)
-    }
-
-    /// True if the record at `offset` can no longer be truncated safely, because it may be in remote storage,
-    /// or compaction may have removed an older record of its key.
-    #[must_use]
-    pub fn is_unsafe_to_truncate(&self, offset: Offset) -> bool {
-        let is_sealed = offset < self.location().reader.sealed_end();
-        if self.tiering().is_some() {
-            return is_sealed || self.uploaded_end(&self.view()).is_none_or(|end| offset < end);
-        }
-        // A record in the active segment may have been compacted elsewhere, because other replicas roll their
-        // segments at different offsets, and the backup in object storage includes the active segment.
-        let has_copies =
-            self.remote().is_some() || self.peek(|state| !state.partition.followers().is_empty());
-        self.settings.load().cleanup_compact && (is_sealed || has_copies)
-    }
-
-    /// Appends the abort markers of a cutover. Producer ids below `old_id_limit` may have been issued by both
-    /// clusters, so those producers are reset as well. Passes the first offset and the producer of each
-    /// aborted transaction to `aborted`.
-    ///
-    /// # Errors
-    /// [`MirrorWriteError`].
-    pub fn write_cutover_markers(
-        self: &Arc<Self>,
-        old_id_limit: ProducerId,
-        aborted: &mut dyn FnMut(Offset, ProducerId),
-    ) -> Result<(), MirrorWriteError> {
-        const ABORT: TransactionEnd =
-            TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
-        self.change_mirrored_log(&mut |state, effects| {
-            let mut open: Vec<_> = state.partition.producers().open_before(Offset::MAX).collect();
-            loop {
-                let partition = &mut state.partition;
-                let producers = partition
-                    .next_cutover_markers(old_id_limit, MAX_MARKERS)
-                    .ok_or(MirrorWriteError::OutOfDate)?;
-                if producers.is_empty() {
-                    // All markers are written. Report the transactions that were open before and no longer
-                    // are.
-                    let start_of = |id| partition.producers().get(id)?.transaction_start();
-                    open.retain(|(_, producer)| start_of(*producer).is_none());
-                    open.into_iter().for_each(|(first, producer)| aborted(first, producer));
-                    return Ok(());
-                }
-                let batches = producers.into_iter().zip(partition.log_end()..).map(|(producer, offset)| {
-                    let batch = BatchBuilder::new(offset).leader_epoch(partition.leader_epoch());
-                    let bytes = marker(batch, producer, ABORT, self.clock.wall().0);
-                    Batch::parse(&bytes, 0).expect("the builder makes a whole batch")
-                });
-                let batches: Vec<Batch> = batches.collect();
-                let frame = FrameRef::new(batches.iter().map(|batch| batch.bytes.len()).sum());
-                self.write_mirrored(state, &batches, &frame, effects)?;
+            let mut open: Vec<_> = state.partition.producers().open_transaction_producers().collect();
+            if self.settings.load().has_retention() {
+                open.truncate(usize::try_from(gap_end - end.offset).unwrap_or(0));
             }
-        })
+            match state.partition.epochs().latest() {
+                _ if open.is_empty() => {}
+                Some((epoch, _)) if open.len() as i64 <= gap_end - end.offset => {
+                    self.write_aborts(state, open, epoch, effects)?
+                }
+                _ => self.reset_mirrored(state, gap_end, effects)?,
+            }
+            end.offset = state.partition.log_end();
+            Ok(())
+        })?;
+        Ok(end)
     }
 
-    /// Rewrites the markers of a completed cutover if they were lost in an election. If the result is false,
-    /// the caller must schedule a [`retry`](crate::disk_failures::store_retry::retry).
-    pub(crate) fn restore_cutover_markers(self: &Arc<Self>) -> bool {
-        let Some(cutover) = self.peek(|state| state.partition.unmarked_cutover()) else { return true };
-        let mut aborted = |first, producer| {
-            tracing::warn!(
-                "{} has lost markers of its mirror's cutover, so its leader aborted the mirrored transaction \
-                 of producer {producer}, from offset {first} on",
-                self.name
-            );
+    /// Aborts the transactions that the source has left open, if this replica has just been elected after a
+    /// cutover. If the result is false, the caller must schedule a
+    /// [`retry`](crate::disk_failures::store_retry::retry).
+    pub(crate) fn write_cutover_markers(self: &Arc<Self>) -> bool {
+        let write = &mut |state: &mut Locked<'_>, effects: &mut Effects| {
+            while state.partition.lacks_cutover_markers() {
+                let producers = state.partition.next_cutover_markers();
+                let epoch = state.partition.leader_epoch();
+                self.write_aborts(state, producers, epoch, effects)?;
+            }
+            for (first, producer) in state.partition.aborted_by_cutover() {
+                tracing::warn!(
+                    "The cutover has aborted the transaction of producer {producer} in {}, from offset {first} \
+                     on",
+                    self.name
+                );
+            }
+            Ok(())
         };
-        self.write_cutover_markers(cutover.old_producer_id_limit, &mut aborted).is_ok()
+        !self.peek(|state| state.partition.lacks_cutover_markers()) || self.change_mirrored_log(write).is_ok()
+    }
+
+    /// Returns a [`PendingAck`] that is ready when this leader has synced all committed records. `None` if
+    /// this broker does not lead in `epoch`, or if too few replicas have confirmed the high watermark to it.
+    #[must_use]
+    pub fn sync_committed(&self, epoch: LeaderEpoch) -> Option<PendingAck> {
+        let is_confirmed =
+            self.peek_unless(DiskState::Hung, |state| state.partition.has_confirmed_high_watermark(epoch))?;
+        is_confirmed.then(|| self.request_sync())
     }
 
     /// Returns two [`PendingAck`]s, which are ready when all in-sync replicas have the whole log and when
-    /// this leader has synced it. `None` if this broker does not lead in `epoch`, or if the log is committed
-    /// but an in-sync follower has not yet fetched up to its end from this leader.
+    /// this leader has synced it. `None` in the same cases as [`sync_committed`](Self::sync_committed).
     #[must_use]
     pub fn make_mirrored_log_durable(&self, epoch: LeaderEpoch) -> Option<[PendingAck; 2]> {
-        let is_confirmed = self.peek_unless(DiskState::Hung, |state| {
-            !state.partition.is_unconfirmed(state.partition.log_end())
-        })?;
-        let replicated = self.durable_to_end(epoch).ok()?;
-        is_confirmed.then(|| [replicated, self.request_sync()])
+        let synced = self.sync_committed(epoch)?;
+        Some([self.durable_to_end(epoch).ok()?, synced])
+    }
+
+    /// Returns the local producer with an [old id](is_old_producer_id) that expires last: one with an open
+    /// transaction, or else the last to append. `None` unless clients can write to this replica.
+    #[must_use]
+    pub fn last_old_producer(&self) -> Option<(ProducerId, ProducerState)> {
+        self.peek_unless(DiskState::Hung, |state| {
+            state.partition.leads().and(state.partition.check_writable().ok())?;
+            let old = state.partition.local_producers().filter(|(id, _)| is_old_producer_id(*id));
+            old.max_by_key(|(_, producer)| (producer.transaction_start().is_some(), producer.last_append()))
+        })?
+    }
+
+    /// Replaces the log by an empty one at `start`.
+    fn reset_mirrored(
+        &self,
+        state: &mut Locked<'_>,
+        start: Offset,
+        effects: &mut Effects,
+    ) -> Result<(), MirrorWriteError> {
+        effects.truncate_fully_at = Some(start);
+        self.perform(state, effects);
+        if state.partition.log_end() == start { Ok(()) } else { Err(MirrorWriteError::Disk) }
+    }
+
+    /// Appends an abort marker with the leader epoch `epoch` for each of these producers.
+    fn write_aborts(
+        self: &Arc<Self>,
+        state: &mut Locked<'_>,
+        producers: Vec<(ProducerId, ProducerEpoch)>,
+        epoch: LeaderEpoch,
+        effects: &mut Effects,
+    ) -> Result<(), MirrorWriteError> {
+        let markers = abort_markers(producers, state.partition.log_end(), epoch, self.clock.wall());
+        let frame = FrameRef::new(markers.iter().map(|batch| batch.bytes.len()).sum());
+        self.write_mirrored(state, &markers, &frame, effects)
     }
 
     /// Runs `change` under both locks, and publishes its effects even if it fails.

@@ -2,12 +2,30 @@
 
 use std::sync::Arc;
 
-use ottla_records::BatchBuilder;
+use ottla_records::{Batch, BatchBuilder};
 use ottla_replica_core::AppendRefusal;
-use ottla_storage_core::{Origin, TransactionEnd, marker};
-use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
+use ottla_storage_core::{Origin, TransactionEnd, TransactionOutcome, marker};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
 use crate::{AppendOptions, PendingAck, Replica};
+
+/// The outcome of a transaction whose real marker will never arrive.
+pub(crate) const ABORT: TransactionEnd =
+    TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
+
+/// Returns a marker with the outcome [`ABORT`] for each of these producers, from the offset `base` on.
+pub(crate) fn abort_markers(
+    producers: Vec<(ProducerId, ProducerEpoch)>,
+    base: Offset,
+    epoch: LeaderEpoch,
+    time: Millis,
+) -> Vec<Batch> {
+    let markers = producers.into_iter().zip(base..).map(|(producer, offset)| {
+        let bytes = marker(BatchBuilder::new(offset).leader_epoch(epoch), producer, ABORT, time.0);
+        Batch::parse(&bytes, 0).expect("the builder makes a whole batch")
+    });
+    markers.collect()
+}
 
 /// A verification of a transaction by its coordinator (KIP-890). Keep it until the transaction's first batch
 /// is appended.
@@ -79,9 +97,12 @@ impl Replica {
         let appended = self.append(&batch, &AppendOptions::coordinator(origin, None), None, None);
         match appended {
             Ok(appended) => Ok(appended.pending_ack),
-            // A mirrored partition is read-only, so it has rejected the transaction's batches too, and needs
-            // no marker. Report success, because after an error the coordinator would retry forever.
-            Err(refusal) if refusal.code == AppendRefusal::Mirrored.code() => Ok(PendingAck::DONE),
+            // A mirrored partition without an open transaction of this producer needs no marker, and after an
+            // error the coordinator would retry forever. This may be the retry of a marker that is not
+            // replicated yet, so wait for that.
+            Err(refusal) if refusal.code == AppendRefusal::Mirrored.code() => {
+                self.durable_to_end(self.view().leader_epoch)
+            }
             Err(refusal) => Err(refusal.code),
         }
     }

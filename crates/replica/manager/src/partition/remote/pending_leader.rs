@@ -1,5 +1,5 @@
 //! Pending leaders: replicas that are elected, but do not serve until tiered storage has compared their logs
-//! with the bucket (docs/adr/0041).
+//! with the bucket (docs/adr/0090).
 //!
 //! After an unclean election or a crash, the local log may end before the remote segments do. Leading at once
 //! would reuse their offsets and hide those records. The replica therefore becomes a [`PendingLeader`] and is
@@ -18,20 +18,23 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use ottla_records::{Batch, BatchBuilder, StampedBatch};
+use ottla_records::{Batch, StampedBatch};
 use ottla_replica_core::{Effects, Event, PendingLeaderLog, RemoteCheckReason};
 use ottla_storage_core::{
-    BatchInfo, ProducerTable, RemotePrefix, TransactionEnd, TransactionOutcome, marker,
+    BatchInfo, RemotePrefix,
     recovery::{self, KnownOutcomes, LostMarkers, SyntheticMarkers},
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::{DiskState, Replica, partition::ReplicaState};
-
-/// The outcome for a transaction that is still open after the last uploaded segment.
-const ABORT: TransactionEnd = TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
+use crate::{
+    DiskState, Replica,
+    partition::{
+        ReplicaState,
+        append::transactions::{ABORT, abort_markers},
+    },
+};
 
 /// A pending leader: an elected replica that does not serve yet.
 /// [`activate_pending_leader`](crate::ReplicaManager::activate_pending_leader) lets it lead.
@@ -139,7 +142,7 @@ impl PendingLeader {
 
     /// Changes the log and publishes the result. `None` if the replica is no longer pending, or if the change
     /// fails.
-    pub(super) fn change_if_pending(
+    fn change_if_pending(
         &self,
         change: impl FnOnce(&mut ReplicaState, &mut Effects) -> Option<()>,
     ) -> Option<()> {
@@ -157,8 +160,9 @@ impl PendingLeader {
     /// with the records that had not been uploaded, and the coordinators will not send them again.
     fn abort_open_transactions(&self, state: &mut ReplicaState, effects: &mut Effects) -> Option<()> {
         let wall = self.replica.clock.wall();
-        let markers =
-            abort_markers(state.partition.producers(), state.partition.log_end(), self.leader_epoch, wall)?;
+        let open = state.partition.producers().open_transaction_producers().collect();
+        let markers = abort_markers(open, state.partition.log_end(), self.leader_epoch, wall);
+        let markers: Vec<_> = markers.iter().map(Batch::stamped).collect();
         // A mirrored partition gets the real markers from its source, or aborts the transactions at its
         // cutover.
         if markers.is_empty() || self.replica.settings.load().is_mirror_topic() {
@@ -173,20 +177,6 @@ impl PendingLeader {
         }
         written.map(drop)
     }
-}
-
-/// Returns markers that abort all open transactions, from the offset `base` on.
-fn abort_markers(
-    producers: &ProducerTable,
-    base: Offset,
-    epoch: LeaderEpoch,
-    time: Millis,
-) -> Option<Vec<StampedBatch>> {
-    let markers = producers.open_transaction_producers().zip(base..).map(|(producer, offset)| {
-        let batch = marker(BatchBuilder::new(0), producer, ABORT, time.0);
-        Some(Batch::parse(&batch, 0).ok()?.stamp(offset, epoch))
-    });
-    markers.collect()
 }
 
 /// Returns placeholder batches for the lost offsets between `prefix` and `end`. They abort the transactions

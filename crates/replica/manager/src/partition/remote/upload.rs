@@ -26,10 +26,7 @@ use ottla_storage_core::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 
-use crate::{
-    DiskState, Replica,
-    partition::{ReplicaState, retention},
-};
+use crate::{DiskState, Replica, partition::ReplicaState};
 
 /// Number of bytes that are read from a segment at a time, few enough to stay in the CPU cache for the
 /// checksums and the upload.
@@ -72,7 +69,7 @@ impl Replica {
     #[must_use]
     pub fn leader_log(&self) -> Option<LeaderLog> {
         let now = self.clock.wall();
-        let retention = retention::limits(&self.settings.load());
+        let retention = self.retention_limits();
         self.with_unless(DiskState::Stalled, |state| {
             let leader_epoch = state.partition.leads()?;
             Some(LeaderLog {
@@ -105,6 +102,10 @@ impl Replica {
             .pop()
             .filter(|segment| segment.base_offset() == base)?;
         let offsets = base..sealed.end();
+        // Otherwise a power failure could leave the log behind the bucket, and the partition would then need
+        // object storage to find its end.
+        let reader = Arc::clone(&self.location().reader);
+        reader.sync_up_to(offsets.end).inspect_err(|error| self.handle_storage_error(error)).ok()?;
         self.with(|state| {
             if !leads(state, epoch)
                 || self.may_lack_aborts.load(Ordering::Acquire)

@@ -56,11 +56,7 @@ impl Log {
         if self.table.get(producer).is_none_or(|state| state.transaction_start().is_none()) {
             return;
         }
-        self.write_marker(producer, 0, commit);
-    }
-
-    pub(crate) fn write_marker(&mut self, id: i64, epoch: i16, commit: bool) {
-        let by = Producer { id, epoch, base_sequence: -1 };
+        let by = Producer { id: producer, epoch: 0, base_sequence: -1 };
         let mut builder = BatchBuilder::new(self.end)
             .leader_epoch(self.leader_epoch)
             .producer(by)

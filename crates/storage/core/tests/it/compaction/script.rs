@@ -65,8 +65,6 @@ impl Runner for Script {
             }
             "commit" => log.end_transaction(number("producer", 0)?, true),
             "abort" => log.end_transaction(number("producer", 0)?, false),
-            // reset below=<producer id>    The last marker of a mirror's cutover (docs/formats.md).
-            "reset" => log.write_marker((0x4f40 << 48) + number("below", 0)?, i16::MAX, false),
             "elect" => {
                 log.leader_epoch += 1;
                 return Ok(String::new());

@@ -51,17 +51,22 @@ pub(in crate::compacted) async fn download(
 
 impl VerifiedBackup {
     /// Returns the intact prefix of the newest series that has one. `history` identifies the cluster and
-    /// those that it was restored from; series that other clusters have written are ignored.
+    /// those that it was restored from; series that other clusters have written are ignored. `with_deleted`
+    /// prefers the newest series that a leader has kept because it had lost records.
     pub(super) async fn read(
         bucket: &Bucket,
         history: &History,
         id: TopicPartitionId,
         name: TopicPartition,
+        with_deleted: bool,
     ) -> Result<Self, String> {
         let directory = directory(bucket.prefix(), id);
-        let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
+        let listed = bucket.list(&directory).await?;
         let mut all_series = find_series(&directory, &listed);
         all_series.retain(|series| history.admits(Some(series.id.generation)));
+        if with_deleted && let Some(kept) = all_series.iter().rposition(|series| series.is_kept) {
+            all_series.truncate(kept + 1);
+        }
         let mut backup = Self {
             name,
             chains: Vec::new(),

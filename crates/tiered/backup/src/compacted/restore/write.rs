@@ -69,7 +69,7 @@ fn append(log: &mut Log, batches: &[StampedBatch], log_start: Offset) -> Result<
 
 /// Returns an empty batch that extends the log to the end of a chunk. Compaction leaves the same kind of
 /// batch when it removes the last records of a log.
-pub(super) fn empty_last_batch(last: &ChunkName) -> StampedBatch {
+fn empty_last_batch(last: &ChunkName) -> StampedBatch {
     let empty = Batch::parse(&BatchBuilder::new(0).build(), 0).expect("the batch was just built");
     empty.stamp(last.end - 1, last.last_epoch)
 }

@@ -1,8 +1,10 @@
-//! Names of the settings of Kafka's clients.
+//! The names of the settings of Kafka's clients, and which of them matter for a connection.
+
+use crate::{REVOCATION_LISTS, Status, msk::CLIENT_HANDLER, table};
 
 /// The properties of Kafka 4.4's admin client, producer and consumer, separated by spaces. The list includes
 /// properties that the tools ignore, so that no valid property is reported as a typo.
-pub(super) const CLIENT_KEYS: &str = "\
+pub const CLIENT_KEYS: &str = "\
     acks allow.auto.create.topics auto.commit.interval.ms auto.offset.reset batch.size \
     bootstrap.controllers bootstrap.resolve.timeout.ms bootstrap.servers buffer.memory \
     buffer.memory.allocation.strategy check.crcs client.dns.lookup client.id client.rack \
@@ -46,3 +48,46 @@ pub(super) const CLIENT_KEYS: &str = "\
     ssl.secure.random.implementation ssl.trustmanager.algorithm ssl.truststore.certificates \
     ssl.truststore.location ssl.truststore.password ssl.truststore.type transaction.timeout.ms \
     transaction.two.phase.commit.enable transactional.id value.deserializer value.serializer";
+
+/// Prefixes of the properties with which vendors configure serializers, the schema registry and Streams.
+const PLUG_IN_PREFIXES: &str = "\
+    application.id auto.register.schemas basic.auth. bearer.auth. key.subject.name. schema.registry. \
+    specific.avro. use.latest.version value.subject.name.";
+
+/// Security properties that only librdkafka has. Vendors offer such files for languages other than Java.
+const LIBRDKAFKA_KEYS: &str = "\
+    sasl.mechanisms sasl.oauthbearer.method sasl.password sasl.username ssl.ca.location \
+    ssl.certificate.location ssl.key.location";
+
+/// What a key of a client's properties file means for a program that only wants to connect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientKeyKind {
+    /// A setting of TLS or SASL, for [`ClientSecurity`](crate::ClientSecurity).
+    Security,
+    /// A setting that is safe to ignore, such as one of producers, consumers or a schema registry.
+    Unrelated,
+    /// A setting that Ottla lacks, and that is not safe to ignore. The text gives the remedy.
+    Unsupported(&'static str),
+    /// No known setting.
+    Unknown,
+}
+
+impl ClientKeyKind {
+    /// Classifies a key. Clients share their security settings with brokers, whose table knows their status.
+    pub fn of(key: &str) -> Self {
+        let is_in = |list: &str| list.split(' ').any(|name| name == key);
+        let begins_with = |list: &str| list.split(' ').any(|prefix| key.starts_with(prefix));
+        match table::find_broker(key).map(|known| known.status) {
+            _ if is_in(LIBRDKAFKA_KEYS) => Self::Unsupported("Use the vendor's file for Java clients"),
+            _ if begins_with("config.providers") => Self::Unsupported("Write the values into the file"),
+            _ if begins_with(PLUG_IN_PREFIXES) => Self::Unrelated,
+            _ if [REVOCATION_LISTS, CLIENT_HANDLER, "security.protocol"].contains(&key) => Self::Security,
+            _ if !is_in(CLIENT_KEYS) => Self::Unknown,
+            // Only `ssl.enabled.protocols` excludes old versions of TLS.
+            _ if !begins_with("ssl. sasl. security.") || key == "ssl.protocol" => Self::Unrelated,
+            Some(Status::NoEffect) => Self::Unrelated,
+            Some(Status::Unsupported) => Self::Unsupported("Remove it if the connection does not need it"),
+            Some(Status::Implemented) | None => Self::Security,
+        }
+    }
+}
