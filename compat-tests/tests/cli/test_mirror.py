@@ -77,6 +77,7 @@ def test_previews_the_loss_when_failing_back(pair, tmp_path):
     at_main.run(*start, "--yes", code=NEEDS_ATTENTION)
     [failed] = at_main.json("mirror", "describe", "--failed", code=NEEDS_ATTENTION)["mirrors"][0]["partitions"]
     assert "`ottla mirror recover back`" in failed["reason"]
+    assert "`ottla mirror cutover back --emergency --topics TOPIC`" in failed["reason"]
 
     recover = ["mirror", "recover", "back"]
     assert "orders-PARTITION.*-stray" in at_main.run(*recover, "--dry-run").stdout

@@ -1,6 +1,7 @@
 """What a cutover waits for, compares and reports. `test_mirror_access.py` has the ACLs and users."""
 
 import json
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -69,30 +70,82 @@ def test_suggests_an_emergency_when_the_source_is_dead(pair):
     assert "not compared: ACLs and users" in mirror.run("--stop")
 
 
-def test_refuses_at_once_when_a_trial_has_left_outdated_offsets(pair):
+def test_reports_the_age_of_the_copy_but_not_the_outage_in_an_emergency(pair):
+    source, destination = pair()
+    for topic in ("orders", "logs"):
+        filled(source, topic)
+    commit(source, "billing", "orders", 7)
+    mirror = Mirror(source, destination).create()
+    mirror.until_group("billing", "READY")
+    mirror.run("--pause", "--topics", "logs")
+    mirror.until_partition("logs", state="PAUSED", offset=10)
+    tiering.fill(source, "logs", 3)
+    mirror.until_partition("logs", lag=3)
+    source.kill()
+    until("an error", lambda: mirror.describe()["errors"])
+    preview = Ottla(destination.bootstrap).run("mirror", "cutover", "old", "--emergency", "--dry-run")
+    assert "The last known lag is 3 records" in preview.stdout
+    output = mirror.run("--stop", "--topics", "orders")
+    assert re.search(r"received in the last \d+ s may be missing", output)
+    assert re.search(r"Groups continue at offsets that are up to \d+ s old", output)
+    assert output.count("note:") == 1 and "note: not compared: ACLs and users" in output
+
+    # The ages are not stored.
+    assert destination.terminate() == 0
+    destination.start()
+    mirror.until_partition("logs", state="PAUSED")
+    output = mirror.run("--stop")
+    assert "Cut over 1 topic. Clients can now write to 2 topics here." in output
+    assert "offsets that are of unknown age" in output and "the loss is unknown" in output
+
+
+def test_refuses_at_once_when_a_trial_has_left_other_offsets(pair):
     source, destination = pair()
     filled(source, "orders")
     mirror = Mirror(source, destination).create()
     until_copied(source, destination, "orders")
-    for group, here in (("trial", 3), ("moved", 9)):
+    for group, here in (("ahead", 10), ("behind", 3), ("equal", 7)):
         commit(destination, group, "orders", here)
         commit(source, group, "orders", 7)
-    assert "--accept groups" in mirror.run(*PATIENT_CUTOVER, code=ERROR)
+    commit(destination, "own", "orders", 5)
+    assert "already moved here, --accept groups is right" in mirror.run(*PATIENT_CUTOVER, code=ERROR)
     refused = Ottla(destination.bootstrap).json(
         "mirror", "cutover", "old", "--yes", "--accept", "acls,users", code=ERROR
     )
     differences = {one["kind"]: one["objects"] for one in refused["comparison"]["differences"]}
-    assert differences == {"groups": ["trial in orders"], None: ["moved in orders"]}
+    assert differences == {"groups": ["ahead in orders", "behind in orders"]}
     assert "expected one of `topics`" in mirror.run(*PATIENT_CUTOVER, "--accept", "group", code=ERROR)
+    assert "--accept needs --drain" in mirror.run("--stop", "--accept", "groups", code=ERROR)
+    assert "--accept groups" in Ottla(destination.bootstrap).error("mirror", "cutover", "old", "--dry-run")
+    assert "Use --stop --drain first" in mirror.run("--delete", code=ERROR)
     assert write(destination, "orders")[0] == POLICY_VIOLATION
 
     with Connection(destination) as connection:
-        connection.ask("DeleteGroups", 1, {"GroupsNames": ["trial"]})
+        connection.ask("DeleteGroups", 1, {"GroupsNames": ["ahead", "behind"]})
     done = mirror.attempt(*PATIENT_CUTOVER, "--json")
     assert done.returncode == 0, done
-    counts = {"partitions": 1, "topics": 1, "groups": 2, "acls": 0, "scram_users": 0}
+    counts = {"partitions": 1, "topics": 1, "groups": 3, "acls": 0, "scram_users": 0}
     assert json.loads(done.stdout)["comparison"]["compared"] == counts
-    assert [committed(destination, group, "orders")[0] for group in ("trial", "moved")] == [7, 9]
+    assert [committed(destination, group, "orders")[0] for group in ("ahead", "behind", "equal")] == [7] * 3
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_emergency", [False, True], ids=["accepted", "emergency"])
+def test_names_a_group_when_it_keeps_its_own_offsets(pair, is_emergency):
+    source, destination = pair()
+    commit(source, "readers", filled(source, "orders"), 7)
+    mirror = Mirror(source, destination).create()
+    until_committed(destination, "readers", "orders", 7)
+    commit(destination, "readers", "orders", 10)
+    if is_emergency:
+        # After a restart, this cluster no longer knows the source's offsets.
+        source.kill()
+        assert destination.terminate() == 0
+        destination.start()
+        mirror.until_group("readers", "LOCAL")
+    output = mirror.run("--stop") if is_emergency else mirror.run(*PATIENT_CUTOVER, "--accept", "groups")
+    assert "skip or repeat records" in output and "readers in orders" in output
+    assert committed(destination, "readers", "orders") == (10, "")
 
 
 @pytest.mark.long

@@ -108,6 +108,30 @@ def test_keeps_older_records_on_all_replicas_when_a_marker_is_in_the_gap(new_bro
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("is_archive", [False, True], ids=["follows", "archive"])
+def test_leaves_no_gap_that_an_absent_replica_could_miss(new_broker, new_cluster, is_archive):
+    source = new_broker(mirroring.properties()).start()
+    cluster = new_cluster("1+2", overrides=mirroring.SMALL).start()
+    filled(source, "orders")
+    # With this interval, the log start does not follow the source's by itself.
+    config = {"replication.factor": "2", "refresh.offsets.interval.ms": "600000"} | (ARCHIVE if is_archive else {})
+    mirror = Mirror(source, cluster).create(config)
+    mirror.until_partition("orders", offset=10)
+    pause(mirror)
+    absent = cluster.nodes[view.partitions(cluster, "orders")[0].leader]
+    [leader] = [node for node in cluster.brokers if node is not absent]
+    absent.kill()
+    until("the failover", lambda: mirroring.bounds(leader, "orders"))
+    tiering.delete_records(source, "orders", tiering.fill(source, "orders", 10))
+    tiering.fill(source, "orders", 10)
+    mirror.run("--resume")
+    if is_archive:
+        until("the wait", lambda: "when all replicas run" in (mirror.until_partition("orders")["reason"] or ""))
+        absent.start()
+    until("the copy", lambda: mirroring.bounds(leader, "orders") == (0 if is_archive else 20, 30))
+
+
+@pytest.mark.long
 def test_goes_on_when_the_source_deletes_everything_after_a_failback(pair):
     main, standby = pair()
     filled(main, "orders")
@@ -122,7 +146,8 @@ def test_goes_on_when_the_source_deletes_everything_after_a_failback(pair):
     until_copied(standby, main.start(), "orders")
 
 
-def test_keeps_the_copy_when_the_source_loses_a_tail(pair, tmp_path):
+@pytest.mark.parametrize("has_new_epoch", [True, False], ids=["new-epoch", "same-epoch"])
+def test_keeps_the_copy_when_the_source_loses_a_tail(pair, tmp_path, has_new_epoch):
     source, destination = pair()
     commit(source, "readers", filled(source, "orders"), 8)
     assert source.terminate() == 0
@@ -134,11 +159,12 @@ def test_keeps_the_copy_when_the_source_loses_a_tail(pair, tmp_path):
     source.kill()
     shutil.rmtree(source.data)
     (tmp_path / "earlier").rename(source.data)
-    # The second startup gives the new records a new leader epoch, as an unclean election does.
-    assert source.start().terminate() == 0
+    # A second startup gives the new records a new leader epoch, as an unclean election does. Otherwise the epochs
+    # agree, and the last common batch differs, so that the logs look unrelated.
+    assert not has_new_epoch or source.start().terminate() == 0
     tiering.fill(source.start(), "orders", 10)
     reason = mirror.until_partition("orders", state="FAILED", source_offset=20)["reason"]
-    assert "records from offset 10 on" in reason and "--recover" in reason
+    assert f"records from offset {10 if has_new_epoch else 0} on" in reason and "--recover" in reason
     assert log_of(destination, "orders") == copy
 
     mirror.run("--recover")

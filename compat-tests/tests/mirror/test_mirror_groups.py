@@ -279,6 +279,8 @@ def test_follows_group_configs_until_the_first_cutover(pair):
     assert values("excluded") == ["latest", "5"]
 
     mirror.run("--stop", "--drain", "--topics", "moved")
+    Client(destination).drop("moved")
+    mirror.until_partition("moved", state="MIRRORING")
     assert there.alter("app", {RESET: "earliest", limit: "2"}) == 0
     until("only the new key", lambda: values("app") == ["earliest", "4"])
 

@@ -135,6 +135,31 @@ def test_starts_kafka_when_the_cutover_has_aborted_a_transaction(pair, is_killed
     tiering.configure(destination, "orders", {"retention.ms": "-1"})
 
 
+def test_starts_kafka_when_a_topic_was_set_aside(pair):
+    source, destination = pair(destination=kafka3.PATIENT)
+    tiering.fill(destination, filled(destination, "orders", 0), 15, size=50)
+    commit(destination, "readers", "orders", 15)
+    commit(source, "readers", filled(source, "orders"), 7, "copied")
+    mirror = Mirror(source, destination).create()
+    mirror.run("--start", "--topics", "orders", code=mirroring.NEEDS_ATTENTION)
+    mirror.run("--recover")
+    mirror.run("--stop", "--drain")
+    mirror.run("--delete")
+    assert write(destination, "orders") == (0, 10)
+    copy = log_of(destination, "orders")
+    assert copy[:-1] == log_of(source, "orders")
+    [stray] = destination.data.glob("orders-0.*-stray/*.log")
+    kept = stray.read_bytes()
+
+    hand_over(destination, Client(destination), "kafka")
+    assert log_of(destination, "orders") == copy
+    until_committed(destination, "readers", "orders", 7, "copied")
+    assert write(destination, "orders") == (0, 11)
+    # The topic still has the hidden config that names its predecessor.
+    tiering.configure(destination, "orders", {"retention.ms": "-1"})
+    assert kept and stray.read_bytes() == kept
+
+
 def test_moves_a_cluster_when_the_source_has_zookeeper(old_kafka, new_broker):
     source, destination = old_kafka, new_broker(mirroring.SMALL).start()
     for topic in ("orders", "recreated"):
@@ -160,7 +185,7 @@ def test_moves_a_cluster_when_the_source_has_zookeeper(old_kafka, new_broker):
     admin = rdkafka.admin(source.bootstrap)
     admin.delete_topics(["recreated"])["recreated"].result()
     rdkafka.produce(source.bootstrap, "recreated", [{"value": "other"}] * 20, batch_num_messages=5)
-    until("the cause", lambda: "are not all the source's" in mirror.until_failed("recreated"))
+    until("the cause", lambda: "differ from the source's" in mirror.until_failed("recreated"))
     assert log_of(destination, "recreated") == copy
 
 

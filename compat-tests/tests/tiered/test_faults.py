@@ -184,6 +184,18 @@ def test_keeps_local_segments_until_the_store_is_back(start, proxy, fault):
     tiering.check(broker, "orders", 0, 35)
 
 
+@pytest.mark.long
+def test_stores_the_log_start_when_it_moves_during_an_upload(start, proxy):
+    broker = start({TIMEOUT: str(FOREVER)})
+    is_sent = lambda method, end: [one for one in proxy.requests if one.method == method and one.name.endswith(end)]
+    with proxy.faulty(Fault.HANG, lambda one: one.method == "PUT" and f"/{10:020}-" in one.name) as hung:
+        tiering.fill(broker, tiering.create(broker, "orders"), 25)
+        until("the second upload", lambda: hung)
+        tiering.delete_records(broker, "orders", 15)
+        until("the deletion of the first segment", lambda: is_sent("DELETE", ".rsm-manifest"))
+    until("the stored log start", lambda: is_sent("PUT", ".log-start"))
+
+
 def test_adds_no_segments_while_the_store_is_down(start, proxy):
     broker = start({TIMEOUT: "1000"})
     uploads = lambda: [request for request in proxy.requests if "/orders-" in request.name]

@@ -11,6 +11,7 @@ from harness.checks.diagnosis import until_findings
 from harness.clients import browser
 from harness.disks import bit_rot
 from harness.nodes import view
+from harness.nodes.mixed import rearrange
 from harness.restores import BACKUPS
 from harness.stores import s3
 from harness.tiering import LATEST
@@ -93,6 +94,25 @@ def test_waits_when_the_catalog_shows_that_the_log_is_behind(new_cluster, store)
         assert tiering.offset(second, "orders", LATEST) is None
     assert tiering.fill(second, "orders", 5) == 65
     tiering.check(second, "orders", 0, 65)
+
+
+@pytest.mark.long
+def test_waits_after_an_unclean_election_when_the_catalog_has_no_leader(new_cluster, store):
+    """The elected replica has read the catalog, but cannot know what was uploaded since."""
+    catalog = {"rlmm.config.remote.log.metadata.topic.replication.factor": "1", "min.insync.replicas": "1"}
+    cluster = browser.with_consoles(new_cluster("1+2", overrides=tiering.properties(store, 2) | catalog)).start()
+    first, second = cluster.brokers
+    unclean = {"unclean.leader.election.enable": "true"}
+    tiering.offloaded(first, "orders", unclean, replicas=[[first.number, second.number]])
+    rearrange(cluster, tiering.METADATA_TOPIC, {index: [first.number] for index in range(3)})
+    second.pause()
+    until("a smaller ISR", lambda: len(view.partitions_by(first, "orders")[0].isr) == 1)
+    first.kill()
+    with tiering.outage(store):
+        second.resume()
+        until_findings(second, ("critical", "pending leader", "__remote_log_metadata is unavailable"), paths=())
+        assert tiering.offset(second, "orders", LATEST) is None
+    assert tiering.fill(second, "orders", 5) == 40
 
 
 @pytest.mark.long

@@ -7,7 +7,7 @@ import signal
 
 import pytest
 
-from harness import tiering
+from harness import settings, tiering
 from harness.clients import rdkafka
 from harness.disks import bit_rot
 from harness.disks.client import error_in
@@ -158,7 +158,7 @@ def test_claims_no_store_that_lacks_the_segments(live, tmp_path):
     live.terminate()
     live.properties |= tiering.properties(tmp_path / "wrong")
     live.write_config()
-    until_warning(live.start(), "lacks this cluster's segments")
+    until_warning(live.start(), "lacks this cluster's segments", "its mount")
     assert not contents(tmp_path / "wrong")
 
 
@@ -248,3 +248,25 @@ def test_keeps_records_when_an_old_retention_comes_back(make, store):
         broker.start()
     assert claim(broker).returncode == 0
     until("the expiry", lambda: 0 not in tiering.segments(store, "orders"))
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+def test_brokers_take_turns_raising_the_version_under_kafka_controllers(new_cluster, store):
+    """Kafka stores every write without comparing, so concurrent ones could lower the version."""
+    kinds = {1: ("kafka", settings.KAFKA_BROKER_VERSION)}
+    patient = {"initial.broker.registration.timeout.ms": "600000"}
+    cluster = new_cluster("1+3", kinds=kinds, overrides=tiering.properties(store, 3) | BACKUPS | patient).start()
+    [controller], first = cluster.controllers, cluster.brokers[0]
+    rdkafka.create_topic(first.bootstrap, "orders", config={"cleanup.policy": "compact"})
+    log = controller.data / "__cluster_metadata-0" / f"{0:020}.log"
+    writes = lambda: log.read_bytes().count(b"ottla.state.local.bucket.configs")
+    until("the first version", lambda: configs_version(store))
+    before, changes = writes(), 8
+    for size in range(changes):
+        version = configs_version(store)
+        tiering.configure(first, "orders", {"max.message.bytes": str(5000 + size)})
+        until("the next version", lambda old=version: configs_version(store) > old)
+    # On a slow machine, the second broker's turn can come before the first one has finished.
+    assert 0 < writes() - before < 2 * changes
+    assert not any("suspended deletions" in broker.log for broker in cluster.brokers)

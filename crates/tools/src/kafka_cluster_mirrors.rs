@@ -29,7 +29,8 @@ static SYNTAX: Syntax = Syntax {
         value(
             "accept",
             "KIND,...",
-            "With --stop --drain or --start: goes on despite these differences from the source.",
+            "With --stop --drain or --start: goes on despite differences in topics, records, groups, replicas, acls, \
+             users or compaction.",
         ),
         flag("alter", "Replaces all settings of a mirror by those of --mirror-config."),
         SERVERS,
@@ -50,7 +51,7 @@ static SYNTAX: Syntax = Syntax {
         ),
         flag("resume", "Resumes copying after --pause."),
         flag("start", "Turns existing --topics into read-only mirror topics, as for a failback."),
-        flag("stop", "Cuts over: makes the topics writable at once, even if the source is down."),
+        flag("stop", "Cuts over: makes the topics writable. Without --drain, uncopied records are lost."),
         value(
             "timeout",
             "SECONDS",
@@ -102,6 +103,10 @@ fn action(options: &ParsedOptions) -> Result<&'static str, Exit> {
     match options.names().find(|name| !allowed.contains(name)) {
         Some("topics") if required.contains(&"mirror-config") => {
             Err(options.usage(format!("--{action} takes its topics from topics.include in --mirror-config.")))
+        }
+        // An operator who has only forgotten --drain must not get an emergency cutover.
+        None if action == "stop" && options.has("accept") && !options.has("drain") => {
+            Err(options.usage("--accept needs --drain. Without both, --stop is an emergency cutover."))
         }
         Some(other) => Err(options.usage(format!("--{other} cannot be used with --{action}."))),
         None => {

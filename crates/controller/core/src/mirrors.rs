@@ -185,7 +185,10 @@ impl DecisionBuilder<'_, '_> {
                 continue;
             };
             if topic_mirror.state.follows_source() {
-                return Err(refusal(format!("the topic {} is still mirrored. Use --stop first", topic.name)));
+                return Err(refusal(format!(
+                    "the topic {} is still mirrored. Use --stop --drain first",
+                    topic.name
+                )));
             }
             self.write_state(topic, stored::release(configs)?)?;
         }

@@ -62,20 +62,12 @@ fn stored_time(configs: &ConfigValues, partition: usize, log_end: Offset) -> Opt
     (*offsets.get(partition % PARTITIONS_PER_KEY)? <= log_end).then_some(Millis(time))
 }
 
-/// Returns the writes that delete a topic's per-partition state.
-///
-/// # Errors
-/// A value is unreadable.
-pub fn clear_partitions(configs: &ConfigValues) -> Result<Vec<StateWrite>, UnreadableState> {
-    COMPLETE.clear(configs)
-}
-
 /// Returns the writes that remove a topic from its mirror. The record of its last cutover is kept.
 ///
 /// # Errors
 /// A value is unreadable.
 pub fn release(configs: &ConfigValues) -> Result<Vec<StateWrite>, UnreadableState> {
-    Ok([clear_partitions(configs)?, vec![TOPIC.write(configs, None)?]].concat())
+    Ok([COMPLETE.clear(configs)?, vec![TOPIC.write(configs, None)?]].concat())
 }
 
 /// Returns the name of a topic that a mirror keeps read-only.

@@ -13,14 +13,14 @@ use std::{
 use ottla_mirror_state::Acl;
 use serde::{Deserialize, Serialize};
 
-use crate::{DOUBT, GroupState, GroupStatus, Note, Status, drain::DrainRound, topics::Replication};
+use crate::{DOUBT, GroupStatus, Note, Status, drain::DrainRound, topics::Replication};
 
 const LATER_START: &str = "the source has older records than this cluster";
 const EARLIER_START: &str = "this cluster keeps records that the source has deleted";
 const HAS_MEMBERS: &str = "these groups still have members at the source, whose later progress is not copied";
-const OUTDATED: &str = "these groups have committed in this cluster, and are behind their offsets at the \
-    source, so they would repeat records. Stop and delete them here, so that they are copied again";
-const KEEPS_OFFSETS: &str = "these groups keep the offsets that they have committed in this cluster";
+const OWN_OFFSETS: &str = "these groups have committed other offsets in this cluster than at the source, so \
+    they would skip or repeat records. After a trial run, stop and delete them here, so that they are copied \
+    again. For consumers that have already moved here, --accept groups is right";
 const REPEATS: &str = "these share groups would receive their last acknowledged records again, because only \
     their start offsets can be copied. Let them empty their queues at the source";
 const ONLY_AT_SOURCE: &str = "only the source has these ACLs. Add them here, or delete them there";
@@ -43,7 +43,7 @@ pub enum DifferenceKind {
     Topics,
     /// The source has older records.
     Records,
-    /// Groups are hidden, have outdated offsets here, or still have members at the source.
+    /// Groups are hidden, have other offsets here, or still have members at the source.
     Groups,
     /// A topic has fewer replicas here, or a lower `min.insync.replicas`.
     Replicas,
@@ -122,16 +122,16 @@ impl Comparison {
                 false => self.add(None, EARLIER_START, object),
             }
         }
+        // The source's offsets may be unknown after an error, for which the drain waits anyway.
+        let is_read = round.offsets.notes.iter().all(|note| !note.is_error);
         for group in &round.offsets.groups {
             let object = Some(format!("{} in {}", group.group, group.topic));
-            match group.state {
-                GroupState::Local if group.is_behind => {
-                    self.add(Some(DifferenceKind::Groups), OUTDATED, object)
-                }
-                _ if group.repeats => self.add(Some(DifferenceKind::Groups), REPEATS, object),
-                _ if group.has_members => self.add(None, HAS_MEMBERS, object),
-                GroupState::Local => self.add(None, KEEPS_OFFSETS, object),
-                _ => {}
+            if group.has_own_offsets && is_read {
+                self.add(Some(DifferenceKind::Groups), OWN_OFFSETS, object);
+            } else if group.repeats {
+                self.add(Some(DifferenceKind::Groups), REPEATS, object);
+            } else if group.has_members {
+                self.add(None, HAS_MEMBERS, object);
             }
         }
         let groups = BTreeSet::from_iter(round.offsets.groups.iter().map(|it| &it.group));

@@ -8,8 +8,8 @@
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
-const COPY_ANEW: &str =
-    "Keep the local records with --stop, or set the topic aside and copy it anew with --recover";
+const COPY_ANEW: &str = "Set the topic aside and copy it anew with --recover. To keep its records and make \
+    it writable instead, use --stop --topics TOPIC";
 
 /// The explanation and the remedy for a topic that is *in doubt*, because the two clusters may have compacted
 /// it differently.
@@ -33,15 +33,15 @@ pub enum MirrorProblem {
     #[error("the mirror's user may not read the topic. Allow Read at the source")]
     Denied,
     #[error(
-        "the source has no such partition, or hides it. Check its ACLs. Keep the local records with --stop, or \
-         delete the topic here"
+        "the source has no such partition, or hides it. Check its ACLs. Delete the topic here, or make it \
+         writable with --stop --topics TOPIC"
     )]
     Missing,
     #[error("the source has deleted the topic, and created another one with its name. {COPY_ANEW}")]
     Recreated,
     #[error(
-        "the records from offset {0} on are not all the source's, or it has deleted those that would show that \
-         they are. {COPY_ANEW}"
+        "the records from offset {0} on differ from the source's, or the source has deleted those that \
+         could be compared. {COPY_ANEW}"
     )]
     Differs(Offset),
     #[error("the source's batch at offset {0} is corrupt: {1}. Let another replica lead it at the source")]

@@ -166,9 +166,11 @@ impl Snapshots {
         let halted =
             topics.iter().find(|name| self.logs.topics.get(**name).is_some_and(TopicStatus::is_halted));
         let topic = if is_late { halted.or(topics.first()) } else { halted }?;
+        let remedy =
+            if halted.is_some() { "Resume or repair it" } else { "Let it catch up and end its transactions" };
         Some(Note::warning(format!(
-            "the offsets of all groups wait for the topic {topic}, which may have their output. Let it catch \
-             up and end its transactions, or add it to topics.exclude"
+            "the offsets of all groups wait for the topic {topic}, which may have their output. {remedy}, or \
+             add it to topics.exclude"
         )))
     }
 

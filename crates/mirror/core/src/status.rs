@@ -156,9 +156,8 @@ pub struct GroupStatus {
     pub offset_sum: i64,
     /// True if it has members at the source, or offsets in an open transaction.
     pub has_members: bool,
-    /// True if an offset differs from the source's. One that a client has committed here counts only if it is
-    /// lower, as after a trial run.
-    pub is_behind: bool,
+    /// True if a client has committed an offset here that differs from the source's, as in a trial run.
+    pub has_own_offsets: bool,
     /// True if it is a share group that would receive records again which it has acknowledged at the source.
     pub repeats: bool,
     /// True if records are deleted here whose output may not have been copied, so that it may skip them.

@@ -19,7 +19,7 @@ use ottla_mirror_core::{
     Note, Status, acls,
     compare::{AccessReport, DifferenceKind},
 };
-use ottla_mirror_state::{Acl, stored::Mirror};
+use ottla_mirror_state::Acl;
 use ottla_types::{ErrorCode, MirrorState, is_topic_name};
 
 use crate::{
@@ -55,13 +55,11 @@ impl MirrorLink {
         let local: BTreeSet<Acl> = image.security.acls.values().map(Acl::from).collect();
         let missing = Vec::from_iter(acls.difference(&local));
         names.retain(|name| {
-            let lacks =
-                |acl: &&&Acl| image.topic(name).is_none() && acl.matches_any(Acl::TOPIC, &[*name].into());
-            let Some(acl) = missing.iter().find(lacks) else { return true };
-            report
-                .notes
-                .insert(Note::of_topic(name, &format!("to copy it, add its ACLs here, such as {acl}")));
-            false
+            let new = image.topic(name).is_none().then(|| BTreeSet::from([*name]));
+            let lacking = new.and_then(|new| missing.iter().find(|acl| acl.matches_any(Acl::TOPIC, &new)));
+            let text = lacking.map(|acl| format!("to copy it, add its ACLs here, such as {acl}"));
+            report.notes.extend(text.map(|text| Note::of_topic(name, &text)));
+            lacking.is_none()
         });
         if let Err(error) = self.find_hidden(metadata, &acls, report).await
             && !is_unsupported(&error)
@@ -72,13 +70,12 @@ impl MirrorLink {
 
     /// Returns the source's ACLs, after copying them if they still follow the source.
     async fn copy_acls(&self, source: &Source, report: &mut Status) -> Result<BTreeSet<Acl>, String> {
-        let Some(wanted) = source.acls().await? else { return Ok(BTreeSet::new()) };
-        self.context.check_authorizer(wanted.len())?;
-        let image = self.context.image.get();
-        if !matches!(Mirror::find(&image, &self.name), Ok(Some(mirror)) if !mirror.has_cut_over) {
+        let Some(wanted) = self.context.acls_to_copy(source).await? else { return Ok(BTreeSet::new()) };
+        if self.has_cut_over() {
             report.notes.insert(Note::warning(NOT_FOLLOWING.to_owned()));
             return Ok(wanted);
         }
+        let image = self.context.image.get();
         for change in acls::changes(&wanted, &image.security.acls, self.mirror.acl_tag) {
             self.alter(change).await.map_err(|text| format!("cannot copy the ACLs: {text}"))?;
         }
@@ -106,6 +103,10 @@ impl MirrorLink {
         let (_, response) = client.once_in_versions(4..=9, Destination::Any, |_| request).await?;
         if response.topics.iter().any(|it| it.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED.0) {
             report.notes.insert(hidden(DifferenceKind::Topics));
+        }
+        // Listing the ACLs needs Describe on the cluster, which shows all groups.
+        if metadata.source.lists_acls() {
+            return Ok(());
         }
         let groups = self.probes("groups.include", &|id| settings.selects_group(id));
         let request =

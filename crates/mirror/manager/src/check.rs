@@ -1,9 +1,11 @@
 //! Tests the settings of a mirror before they are stored, by sending each kind of request that the mirror
 //! will need. This covers authentication, the addresses of all brokers, API versions and permissions.
 
+use std::collections::BTreeSet;
+
 use futures::future::try_join_all;
 use ottla_mirror_core::{Note, Status, TopicStatus};
-use ottla_mirror_state::Values;
+use ottla_mirror_state::{Acl, Values};
 
 use crate::{MirrorContext, fetcher::trial::try_topics, groups::check_groups, source::Source};
 
@@ -42,23 +44,19 @@ pub(crate) async fn check(name: &str, values: &Values, context: &MirrorContext) 
         let trials = source_metadata.brokers.iter().map(|leader| try_topics(&source_metadata, leader, names));
         status.notes.extend(try_join_all(trials).await?.concat());
     }
-    match source.acls().await {
-        Ok(acls) => status
-            .notes
-            .extend(acls.and_then(|acls| context.check_authorizer(acls.len()).err()).map(Note::error)),
-        Err(text) => drop(status.notes.insert(Note::error(text))),
-    }
+    status.notes.extend(context.acls_to_copy(&source).await.err().map(Note::error));
     status.notes.extend(source.warnings());
     status.notes.extend(crate::producers::check_producers(name, &source_metadata, context).await);
     Ok(status)
 }
 
 impl MirrorContext {
-    /// Checks that this cluster has an authorizer if there are any ACLs to copy, because they would otherwise
+    /// Returns [`Source::acls`]. Fails if there are any and this cluster has no authorizer, because they would
     /// have no effect.
-    pub(crate) fn check_authorizer(&self, acls: usize) -> Result<(), String> {
-        if acls == 0 || self.replicas.config().authorizer.is_enabled {
-            return Ok(());
+    pub(crate) async fn acls_to_copy(&self, source: &Source) -> Result<Option<BTreeSet<Acl>>, String> {
+        let acls = source.acls().await?;
+        if acls.as_ref().is_none_or(BTreeSet::is_empty) || self.replicas.config().authorizer.is_enabled {
+            return Ok(acls);
         }
         let text = "the source has ACLs, but this cluster has no authorizer. Set authorizer.class.name. Or set \
                     acls.include= in the mirror, so that every client can read the mirror topics";

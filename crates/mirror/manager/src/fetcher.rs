@@ -133,6 +133,9 @@ pub(crate) struct Fetcher {
     /// The changes of the metadata that partitions wait for.
     changes: Vec<MirrorChange>,
     next_upkeep: Millis,
+    /// The wall-clock time at which the source wrote its last response. It is not the time of arrival, because a
+    /// response can lie in a buffer for as long as this process is paused.
+    answered_at: Millis,
 }
 
 fn position(cursor: &Cursor) -> LogPosition {
@@ -177,6 +180,7 @@ impl Fetcher {
             awaiting_followers: HashSet::new(),
             changes: Vec::new(),
             next_upkeep: Millis(0),
+            answered_at: Millis(0),
         }
     }
 
@@ -262,6 +266,7 @@ impl Fetcher {
 
     /// Sends one Fetch request, appends the records, and then pauses if a quota or the throttle requires it.
     async fn fetch(&mut self, request: &SessionRequest, wait_ms: i32) {
+        let due_at = self.link.context.clock.wall().plus(wait_ms.into());
         let topic_ids = &self.topic_ids;
         let result = self
             .peer
@@ -280,6 +285,7 @@ impl Fetcher {
                 return self.fail_all(&MirrorProblem::Waiting(text));
             }
         };
+        self.answered_at = due_at.min(self.link.context.clock.wall());
         let throttle_ms = response.throttle_time_ms.clamp(0, MAX_THROTTLE_MS);
         let bytes = self.append_response(response);
         // `upkeep` assumes that an omitted partition has no new data, which is not true of a throttled
@@ -345,7 +351,7 @@ impl Fetcher {
             return Err(MirrorProblem::of_code(ErrorCode(data.error_code)));
         }
         let LedPartition { replica, progress, .. } = &*job.led;
-        let wall = self.link.context.clock.wall();
+        let wall = self.answered_at;
         let expected_end = LogEnd { leader_epoch: job.params.leader_epoch, offset: cursor.log_end() };
         let records = data.records.unwrap_or_default();
         let source = SourceOffsets {
@@ -390,10 +396,9 @@ impl Fetcher {
     /// Records that the partitions which incremental fetch responses omit are still up to date, so that their
     /// lag stays known.
     fn upkeep(&self) {
-        let wall = self.link.context.clock.wall();
         for (key, PartitionState { job, cursor, .. }) in &self.entries {
             if let (Some(cursor), false) = (cursor, self.awaiting_followers.contains(key)) {
-                cursor.confirm(&mut job.led.progress.lock(), wall);
+                cursor.confirm(&mut job.led.progress.lock(), self.answered_at);
             }
         }
     }

@@ -225,15 +225,23 @@ impl MirrorLink {
 
     /// Returns the ACLs that the mirror has deleted within [`RECENT_MS`].
     pub(crate) fn deleted_acls(&self) -> Vec<String> {
-        let image = self.context.image.get();
-        let mut deleted = Mirror::find(&image, &self.name).ok().flatten().unwrap_or_default().deleted_acls;
+        let mut deleted = self.stored().unwrap_or_default().deleted_acls;
         deleted.retain(|(time, _)| self.context.clock.wall().since(Millis(*time)) < RECENT_MS);
         deleted.into_iter().map(|(_, acl)| acl).collect()
     }
 
     /// True if the mirror is stopped, deleted, or unreadable in the metadata.
     pub(crate) fn is_stopped(&self) -> bool {
-        !matches!(Mirror::find(&self.context.image.get(), &self.name), Ok(Some(mirror)) if !mirror.is_stopped)
+        self.stored().is_none_or(|mirror| mirror.is_stopped)
+    }
+
+    /// See [`Mirror::has_cut_over`].
+    pub(crate) fn has_cut_over(&self) -> bool {
+        self.stored().is_none_or(|mirror| mirror.has_cut_over)
+    }
+
+    fn stored(&self) -> Option<Mirror> {
+        Mirror::find(&self.context.image.get(), &self.name).ok()?
     }
 
     /// True if this is the active broker with the lowest id, which does the work that is needed only once per

@@ -289,6 +289,11 @@ impl Source {
             .collect()
     }
 
+    /// True if the last call of [`acls`](Self::acls) has asked the source, and it knows that request.
+    pub(crate) fn lists_acls(&self) -> bool {
+        self.missing_apis.lock().get(NO_ACLS) == Some(&false)
+    }
+
     /// Returns the ACLs to copy. `None` if the source has no authorizer or no such API, or if ACLs are not
     /// copied.
     pub(crate) async fn acls(&self) -> Result<Option<BTreeSet<Acl>>, String> {

@@ -46,8 +46,9 @@ impl MskSigner {
     }
 }
 
+/// An empty domain, as from a stray comma in the list, must not allow every host name that ends with a dot.
 fn is_within(host: &str, domain: &str) -> bool {
-    host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    !domain.is_empty() && host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 /// Returns the region in a name like `b-1.demo.abc123.c2.kafka.eu-west-1.amazonaws.com`.
@@ -132,5 +133,6 @@ mod tests {
     fn allows_a_host_only_when_whole_labels_match() {
         let hosts = ["demo.example", "b-1.demo.example", "mydemo.example", "demo.example.evil"];
         assert_eq!(hosts.map(|host| is_within(host, "demo.example")), [true, true, false, false]);
+        assert!(!is_within("evil.example.", ""));
     }
 }

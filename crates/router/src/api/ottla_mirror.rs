@@ -63,6 +63,7 @@ fn hide(ctx: &RequestContext, status: &mut Status) {
     if !ctx.would_allow(Operation::Alter, Resource::CLUSTER) {
         status.retain_topics(&|name| ctx.would_allow(Operation::Describe, Resource::topic(name)));
         status.groups.retain(|it| ctx.would_allow(Operation::Describe, Resource::group(&it.group)));
+        status.incomplete_topics.retain(|name| status.topics.contains_key(name));
         // Notes can mention any group, so drop them and report only that there is an error.
         if std::mem::take(&mut status.notes).iter().any(|note| note.is_error) {
             let text = "some data is not mirrored. A user with Alter on the cluster can see the cause";

@@ -11,6 +11,9 @@ use ottla_tiered_manager::guards;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartitionId, is_topic_name};
 use uuid::Uuid;
 
+/// Key and value of a record.
+pub(crate) type Entry = (Option<Bytes>, Option<Bytes>);
+
 /// For each tiered partition, the offsets from the log start offset to the local log start offset, which must
 /// be in remote storage.
 pub(crate) type LogStarts = BTreeMap<TopicPartitionId, Range<Offset>>;

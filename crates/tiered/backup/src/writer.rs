@@ -208,7 +208,7 @@ impl<'a> Round<'a> {
         state: &mut WriterState,
     ) -> Result<(), String> {
         let section = section(self.deps.replicas.node());
-        state.written.insert(section, self.store(section, 0, entries).await?);
+        state.written.insert(section, self.store(section, 0, &entries, false).await?);
         Ok(())
     }
 
@@ -270,10 +270,8 @@ impl<'a> Round<'a> {
     ) -> Result<Outcome, String> {
         let mut outcome = Outcome::Complete;
         for batch in shards.chunks(PARALLEL_SHARDS) {
-            let mut running = Vec::new();
-            for (shard, epoch) in batch {
-                running.push(self.store_offsets(*shard, *epoch));
-            }
+            let running: Vec<_> =
+                batch.iter().map(|&(shard, epoch)| self.store_offsets(shard, epoch)).collect();
             let results = join_all(running).await;
             for ((shard, _), result) in batch.iter().zip(results) {
                 match result? {
@@ -317,7 +315,7 @@ impl<'a> Round<'a> {
         epoch: LeaderEpoch,
     ) -> Result<Option<(BackupObjectName, u64)>, String> {
         let Some(entries) = positions::collect_groups(self.deps, shard).await? else { return Ok(None) };
-        self.store(BackupSection::Offsets(shard), epoch, entries).await.map(Some)
+        self.store(BackupSection::Offsets(shard), epoch, &entries, false).await.map(Some)
     }
 
     /// Stores the metadata twice, so that a single corrupt object loses no metadata change.
@@ -337,9 +335,7 @@ impl<'a> Round<'a> {
         // the contents are unchanged, which happens if the change reverts one that was never backed up.
         let is_awaited = !Arc::ptr_eq(&state.security, &image.security);
         for section in [BackupSection::MetadataCopy, BackupSection::Metadata] {
-            let before = if is_awaited { None } else { self.previously_written.get(&section).copied() };
-            let stored = self.store_unless_unchanged(before, section, epoch, entries.clone()).await?;
-            state.written.insert(section, stored);
+            state.written.insert(section, self.store(section, epoch, &entries, is_awaited).await?);
         }
         state.security = Arc::clone(&image.security);
         Ok(())

@@ -12,17 +12,10 @@ use object_store::{ObjectStore, local::LocalFileSystem, prefix::PrefixStore};
 
 use crate::error::Cause;
 
-/// Returns the store. Its writes create missing directories, so call [`check_root`] before each write.
+/// Returns the store. Its writes create missing directories, so call `Store::check_root` before each write.
 pub(crate) fn open(root: &Path) -> Result<Arc<dyn ObjectStore>, Cause> {
     let root = object_store::path::Path::from_absolute_path(root).map_err(|_| Cause::InvalidName)?;
     Ok(Arc::new(PrefixStore::new(LocalFileSystem::new().with_fsync(true), root)))
-}
-
-/// Fails if the root directory is missing. If its file system is not mounted, a broker would otherwise write
-/// objects that no other broker can see.
-pub(crate) async fn check_root(root: Arc<Path>) -> Result<(), Cause> {
-    let exists = tokio::task::spawn_blocking(move || root.try_exists()).await.map_err(io::Error::other)??;
-    if exists { Ok(()) } else { Err(Cause::NoRoot) }
 }
 
 /// Cleans up after a deletion: removes the staging files of killed uploads and any parent directories that

@@ -16,12 +16,10 @@ const CHECK_DIRECTORY: &str = "Check the directory, its permissions and its free
 /// A failed request. Its message names the object and the remedy, and contains no secrets.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BucketError {
-    /// The store responded that the object does not exist.
-    #[error("cannot {action}: the object does not exist")]
-    Missing {
-        /// The request, such as `read s3://bucket/name`.
-        action: String,
-    },
+    /// The store responded that the object does not exist. The text is the request, such as `read
+    /// s3://bucket/name`.
+    #[error("cannot {0}: the object does not exist")]
+    Missing(String),
     /// The object is shorter or longer than the caller expects.
     #[error("{0}")]
     WrongSize(String),
@@ -138,7 +136,7 @@ impl BucketError {
             _ => false,
         };
         if is_missing {
-            return Self::Missing { action: action.to_owned() };
+            return Self::Missing(action.to_owned());
         }
         let text = format!("cannot {action}: {}. {}", text.trim_end_matches('.'), cause.remedy(&symptoms));
         match cause {
@@ -151,7 +149,7 @@ impl BucketError {
     /// True if the error is [`Missing`](Self::Missing).
     #[must_use]
     pub fn is_missing(&self) -> bool {
-        matches!(self, Self::Missing { .. })
+        matches!(self, Self::Missing(_))
     }
 
     /// True if the error is [`WrongSize`](Self::WrongSize).

@@ -1,6 +1,7 @@
 //! The state that a bucket shares with its uploads, and the checks that surround each request.
 
 use std::{
+    io,
     path::Path,
     sync::{
         Arc,
@@ -16,7 +17,6 @@ use tokio::sync::OnceCell;
 use crate::{
     BucketError, ObjectInfo, Verification,
     client::Client,
-    directory,
     error::Cause,
     limiter::Limiter,
     settings,
@@ -149,10 +149,13 @@ impl Store {
         self.with_timeout(self.check_root()).await.map(|()| directory)
     }
 
-    /// Fails if the store is a directory that does not exist.
+    /// Fails if the store is a directory that does not exist. If its file system is not mounted, a broker
+    /// would otherwise write objects that no other broker can see.
     pub(crate) async fn check_root(&self) -> Result<(), Cause> {
-        let Some(root) = &self.root else { return Ok(()) };
-        directory::check_root(Arc::clone(root)).await
+        let Some(root) = self.root.clone() else { return Ok(()) };
+        let exists =
+            tokio::task::spawn_blocking(move || root.try_exists()).await.map_err(io::Error::other)??;
+        if exists { Ok(()) } else { Err(Cause::NoRoot) }
     }
 
     /// True if the store is a directory and the prefix is too long for any file name. Listing such a prefix

@@ -192,6 +192,11 @@ impl PartitionSegments {
         self.in_state(state).iter().map(|entry| self.unpack(entry))
     }
 
+    /// Returns the number of segments in any state.
+    pub fn len(&self) -> usize {
+        self.ends.len()
+    }
+
     /// True if the partition has no segment in any state.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()

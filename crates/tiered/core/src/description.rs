@@ -119,15 +119,15 @@ fn verified(object: &[u8]) -> Result<&str, FormatError> {
     Ok(topic)
 }
 
-mod id_as_text {
+pub(crate) mod id_as_text {
     use ottla_types::TopicId;
     use serde::{Deserialize as _, Deserializer, Serializer, de::Error as _};
 
-    pub(super) fn serialize<S: Serializer>(id: &TopicId, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(id: &TopicId, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(id)
     }
 
-    pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<TopicId, D::Error> {
+    pub(crate) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<TopicId, D::Error> {
         String::deserialize(from)?.parse().map_err(|_| D::Error::custom("an id is invalid"))
     }
 }

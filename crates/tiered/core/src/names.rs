@@ -70,6 +70,13 @@ impl ObjectNames {
         format!("{}.log-start", self.manifest.trim_end_matches(MANIFEST))
     }
 
+    /// Returns the names of all objects that a segment can have. The manifest comes first, because a restore
+    /// takes it as proof that the other objects exist.
+    pub fn in_deletion_order(self) -> [String; 5] {
+        let [log_start, marker] = [self.log_start(), self.marker()];
+        [self.manifest, self.indexes, self.log, log_start, marker]
+    }
+
     /// Like [`Self::for_segment`], but also checks that the objects belong to the segment. Clients can write
     /// the custom metadata, and must not be able to make a broker delete arbitrary objects.
     ///

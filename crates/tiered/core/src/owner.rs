@@ -96,11 +96,13 @@ impl OwnerObject {
 }
 
 /// Identifies one incarnation of a cluster. Formatting or restoring a cluster begins a new incarnation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ClusterIdentity {
     /// The cluster's id, which a restore keeps.
     pub cluster_id: String,
     /// The topic id of `__remote_log_metadata`.
+    #[serde(with = "crate::description::id_as_text")]
     pub incarnation: TopicId,
 }
 
@@ -111,40 +113,24 @@ impl fmt::Display for ClusterIdentity {
 }
 
 /// A change of the bucket's owner.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Claim {
     /// The new owner.
+    #[serde(flatten)]
     pub identity: ClusterIdentity,
     /// The generation whose logs the new owner continues.
     pub parent: Option<Generation>,
 }
 
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct ClaimDocument {
-    cluster_id: String,
-    incarnation: String,
-    parent: Option<Generation>,
-}
-
 impl Claim {
     /// Returns the JSON.
     pub fn encode(&self) -> Bytes {
-        let document = ClaimDocument {
-            cluster_id: self.identity.cluster_id.clone(),
-            incarnation: self.identity.incarnation.to_string(),
-            parent: self.parent,
-        };
-        versioned_json(&document)
+        versioned_json(self)
     }
 
     /// Parses the JSON. `None` if it is corrupt.
     pub fn decode(json: &[u8]) -> Option<Self> {
-        let ClaimDocument { cluster_id, incarnation, parent } = serde_json::from_slice(json).ok()?;
-        Some(Self {
-            identity: ClusterIdentity { cluster_id, incarnation: incarnation.parse().ok()? },
-            parent,
-        })
+        serde_json::from_slice(json).ok()
     }
 }
 

@@ -170,8 +170,7 @@ impl SegmentTotals {
     /// Counts the segments that have objects in the bucket.
     pub(crate) fn stored(all: &PartitionSegments) -> Self {
         let states = [SegmentState::CopyStarted, SegmentState::CopyFinished, SegmentState::DeleteStarted];
-        let amounts = states.map(|state| Self { segments: all.count(state) as u64, bytes: all.bytes(state) });
-        amounts.into_iter().fold(Self::default(), Self::plus)
+        Self { segments: all.len() as u64, bytes: states.into_iter().map(|state| all.bytes(state)).sum() }
     }
 
     /// Counts the segments with these sizes.

@@ -26,6 +26,9 @@ use crate::{
     shared::{DescriptionInputs, JobContext},
 };
 
+/// The topic config that enables tiering.
+pub(crate) const TIERING: &str = "remote.storage.enable";
+
 /// Time in ms for which a stored description is trusted before it is read again.
 const READ_BACK_MS: i64 = 3_600_000;
 /// Pause in ms after a pass over the topics, which delays the handling of metadata changes by at most this
@@ -98,6 +101,11 @@ impl DescriptionInputs {
     }
 }
 
+/// True if a boolean config is set to true.
+pub(crate) fn is_on(value: Option<&impl AsRef<str>>) -> bool {
+    value.is_some_and(|text| text.as_ref().trim().eq_ignore_ascii_case("true"))
+}
+
 /// True if this broker leads the first partition that has a leader.
 fn is_first_leader(shared: &JobContext, topic: &Topic) -> bool {
     let mut leaders = topic.partitions.iter().map(|partition| partition.leader);
@@ -117,7 +125,7 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
     let is_current = |(checked_inputs, at): &(DescriptionInputs, Millis)| {
         checked_inputs.is_same(&inputs) && now.since(*at) < READ_BACK_MS
     };
-    if shared.descriptions.0.lock().get(&id).is_some_and(is_current) {
+    if shared.descriptions.lock().get(&id).is_some_and(is_current) {
         return Ok(());
     }
     let current = inputs.describe(shared, &image, topic).ok_or(crate::metadata::NOT_READY)?;
@@ -140,7 +148,7 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
         let name = description::name(shared.bucket.prefix(), id);
         shared.bucket.put(&name, current.encode()).await?;
     }
-    shared.descriptions.0.lock().insert(id, (inputs, now));
+    shared.descriptions.lock().insert(id, (inputs, now));
     Ok(())
 }
 
@@ -181,7 +189,7 @@ async fn update_all(shared: &JobContext) -> Result<(), String> {
     let image = shared.replicas.image();
     let mut due = Vec::new();
     {
-        let mut checked = shared.descriptions.0.lock();
+        let mut checked = shared.descriptions.lock();
         // Forget a cached check when this broker gains or loses the role of first leader, because another
         // first leader may change the description.
         checked.retain(|id, (inputs, _)| {
@@ -190,10 +198,7 @@ async fn update_all(shared: &JobContext) -> Result<(), String> {
                 .is_some_and(|topic| inputs.is_first_leader == is_first_leader(shared, topic))
         });
         for topic in image.topics.iter().filter(|topic| is_first_leader(shared, topic)) {
-            let tiering_enabled = image.configs.topic_value(&topic.name, "remote.storage.enable");
-            if checked.contains_key(&topic.id)
-                || tiering_enabled.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
-            {
+            if checked.contains_key(&topic.id) || is_on(image.configs.topic_value(&topic.name, TIERING)) {
                 due.push(topic.id);
             }
         }

@@ -210,7 +210,8 @@ impl Driver {
 
     /// Warns about a lagging upload, and logs when earlier problems have ended.
     fn report(&mut self, now: Millis) {
-        self.shared.counts.missing_segments.set(self.shared.scrubs.missing() as i64);
+        let missing: usize = self.shared.scrubs.lock().values().map(|schedule| schedule.missing()).sum();
+        self.shared.counts.missing_segments.set(missing as i64);
         for kind in JobKind::ALL {
             let fails = self.tracked.values().any(|partition| partition.jobs[kind as usize].failures > 0);
             if !fails && self.queues[kind as usize].failure_warning.resolve() {

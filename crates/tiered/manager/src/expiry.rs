@@ -110,7 +110,8 @@ pub(crate) async fn delete(
     why: &str,
     is_wanted: &(dyn Fn() -> bool + Sync),
 ) -> Result<(), String> {
-    start_deletions(shared, segments, is_wanted).await?;
+    let started = state_change_records(shared, segments, SegmentState::DeleteStarted);
+    shared.metadata.write(&started, is_wanted).await?;
     let mut past_grace = Vec::new();
     for segment in segments {
         let grace = shared.grace();
@@ -122,18 +123,6 @@ pub(crate) async fn delete(
         }
     }
     finish_deletions(shared, &past_grace, why).await
-}
-
-/// Writes the `DeleteStarted` records of segments. A failed write is retried while `is_wanted` returns true.
-pub(crate) async fn start_deletions(
-    shared: &JobContext,
-    segments: &[Arc<RemoteSegment>],
-    is_wanted: &(dyn Fn() -> bool + Sync),
-) -> Result<(), String> {
-    shared
-        .metadata
-        .write(&state_change_records(shared, segments, SegmentState::DeleteStarted), is_wanted)
-        .await
 }
 
 /// Writes a segment's marker unless it exists. Returns the store's time of the marker.
@@ -190,11 +179,7 @@ pub(crate) async fn delete_objects(
     shared.owner.confirm_deletions().await?;
     match ObjectNames::for_deletion(shared.bucket.prefix(), segment) {
         Ok(names) => {
-            let marker = names.marker();
-            let start = names.log_start();
-            // Delete the manifest first, because a restore takes it as proof that the other objects exist.
-            let names = [&names.manifest, &names.indexes, &names.log, &start, &marker].map(String::as_str);
-            shared.bucket.delete(&names).await?;
+            shared.bucket.delete(&names.in_deletion_order().each_ref().map(String::as_str)).await?;
             info!("Deleted the remote segment with {name}, because {why}");
         }
         // Return no error, because a retry would fail too, and would hold back all later segments.

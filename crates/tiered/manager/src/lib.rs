@@ -65,7 +65,7 @@ use self::{
     owner::{Owner, RoundContext},
     quota::Quota,
     reader::Reader,
-    shared::{Descriptions, JobContext, offloads::Offloads},
+    shared::JobContext,
 };
 
 /// Parts of the broker that tiered storage needs.
@@ -105,42 +105,34 @@ impl Tiering {
         let bucket = Bucket::open(store)?;
         let bucket = Arc::new(if is_restore_test(&cluster_id) { bucket.read_only() } else { bucket });
         let owner = Arc::new(Owner::new(bucket.clone(), cluster_id, image.clone()));
-        let offloads = Arc::new(Offloads::default());
-        let counts = Arc::new(TieringMetrics::default());
+
         info!("Tiered storage uses {bucket}");
         let metadata = Arc::new(RemoteMetadataLog::new(replicas.clone(), listener, peers, clock.clone()));
-        let reader = Reader::new(
-            bucket.clone(),
-            metadata.clone(),
-            offloads.clone(),
-            replicas.clone(),
-            counts.clone(),
-            clock.clone(),
-        );
-        let remote: Weak<Reader> = Arc::downgrade(&reader);
-        replicas.use_remote(remote as Weak<dyn RemoteLogs>);
+
         let shared = Arc::new(JobContext {
             bucket,
             metadata,
             owner,
-            offloads,
+            offloads: Default::default(),
             replicas,
             image,
             controller,
-            counts,
+            counts: TieringMetrics::default(),
             clock,
             request_timeout_ms: store.request_timeout_ms,
             random: Mutex::new(random),
             copy_quota: Quota::default(),
-            descriptions: Descriptions::default(),
+            descriptions: Mutex::default(),
             progress: Mutex::default(),
-            scrubs: Default::default(),
+            scrubs: Mutex::default(),
             markers: Mutex::default(),
             intact_uploads: Mutex::default(),
             stored_starts: Mutex::default(),
             blocked_leaders: Mutex::default(),
             stop: watch::Sender::new(false),
         });
+        let reader = Reader::new(shared.clone());
+        shared.replicas.use_remote(Arc::downgrade(&reader) as Weak<dyn RemoteLogs>);
         let tasks = vec![
             Task::start("tiered-uploads", driver::run(shared.clone(), reader)),
             Task::start("tiered-pending-leaders", repair::pending_leader::run(shared.clone())),

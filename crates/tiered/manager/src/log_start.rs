@@ -29,7 +29,9 @@ pub(crate) fn unstored(
 pub(crate) async fn store(Leadership { shared, replica, .. }: &Leadership) -> Result<(), String> {
     let log = replica.lineage();
     let first = shared.metadata.with_segments(replica.id(), |all| unstored(shared, all, &log)).flatten();
-    if let Some(Ok(names)) = first.map(|first| ObjectNames::for_deletion(shared.bucket.prefix(), &first)) {
+    // The segment may still be on its way to the bucket, so the log start must not count as stored.
+    let Some(first) = first else { return Ok(()) };
+    if let Ok(names) = ObjectNames::for_deletion(shared.bucket.prefix(), &first) {
         shared.bucket.put(&names.log_start(), Bytes::from(log.log_start.to_string())).await?;
     }
     shared.stored_starts.lock().insert(replica.id(), log.log_start);

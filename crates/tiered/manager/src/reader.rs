@@ -36,15 +36,13 @@ use std::{
     task::{Poll, ready},
 };
 
-use ottla_bucket::{Bucket, BufferPool};
+use ottla_bucket::BufferPool;
 use ottla_config::{RemoteConfig, restored};
-use ottla_replica_manager::{
-    RemoteLogs, RemoteRead, RemoteRecords, Replica, ReplicaManager, TimestampAndOffset,
-};
+use ottla_replica_manager::{RemoteLogs, RemoteRead, RemoteRecords, Replica, TimestampAndOffset};
 use ottla_service::spawn_job_on;
 use ottla_storage_core::{LeaderEpochs, Lineage, RemotePrefix};
 use ottla_tiered_core::PartitionSegments;
-use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId, millis};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId, millis};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -53,7 +51,7 @@ use self::{
     caches::{CachePoll, Caches, latest_epoch},
     problems::{ProblemKey, Problems},
 };
-use crate::{counts::TieringMetrics, metadata::RemoteMetadataLog, quota::Quota, shared::offloads::Offloads};
+use crate::{quota::Quota, shared::JobContext};
 
 /// Approximate size of a chunk in bytes, which is the smallest download. A chunk ends with a whole batch.
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -80,12 +78,7 @@ const FREE_BUFFER_BYTES: u64 = 16 << 20;
 pub(crate) struct Reader {
     this: Weak<Self>,
     runtime: Handle,
-    bucket: Arc<Bucket>,
-    metadata: Arc<RemoteMetadataLog>,
-    offloads: Arc<Offloads>,
-    replicas: Arc<ReplicaManager>,
-    counts: Arc<TieringMetrics>,
-    clock: Arc<dyn Clock>,
+    shared: Arc<JobContext>,
     caches: Mutex<Caches>,
     buffers: Arc<BufferPool>,
     quota: Quota,
@@ -127,24 +120,12 @@ fn limits(config: &RemoteConfig) -> (Limits, Limits) {
 
 impl Reader {
     /// Creates a reader with empty caches. Must be called inside the runtime.
-    pub(crate) fn new(
-        bucket: Arc<Bucket>,
-        metadata: Arc<RemoteMetadataLog>,
-        offloads: Arc<Offloads>,
-        replicas: Arc<ReplicaManager>,
-        counts: Arc<TieringMetrics>,
-        clock: Arc<dyn Clock>,
-    ) -> Arc<Self> {
-        let free_bytes = FREE_BUFFER_BYTES.min(replicas.config().remote.cache_bytes / 8);
+    pub(crate) fn new(shared: Arc<JobContext>) -> Arc<Self> {
+        let free_bytes = FREE_BUFFER_BYTES.min(shared.replicas.config().remote.cache_bytes / 8);
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             runtime: Handle::current(),
-            bucket,
-            metadata,
-            offloads,
-            replicas,
-            counts,
-            clock,
+            shared,
             caches: Mutex::default(),
             buffers: BufferPool::new(free_bytes as usize),
             quota: Quota::default(),
@@ -155,7 +136,7 @@ impl Reader {
 
     /// Frees idle memory, and wakes readers whose backoff after a failure is over. Call it once a second.
     pub(crate) fn upkeep(&self) {
-        self.bucket.limit_uploads(upload_bytes(&self.replicas.config().remote));
+        self.shared.bucket.limit_uploads(upload_bytes(&self.shared.replicas.config().remote));
         let is_idle = self.with_caches(|caches, now| {
             caches.upkeep(now);
             caches.chunks.bytes() == 0
@@ -163,29 +144,30 @@ impl Reader {
         if is_idle {
             self.buffers.clear();
         }
-        self.problems.lock().expire(self.clock.ticks());
+        self.problems.lock().expire(self.shared.clock.ticks());
     }
 
     /// Calls `f` under the lock of the caches. After releasing the lock, starts the downloads and wakes the
     /// readers that the caches have requested.
     fn with_caches<T>(&self, f: impl FnOnce(&mut Caches, Millis) -> T) -> T {
-        let limits = limits(&self.replicas.config().remote);
+        let limits = limits(&self.shared.replicas.config().remote);
         let mut caches = self.caches.lock();
         (caches.layouts.limits, caches.chunks.limits) = limits;
-        let result = f(&mut caches, self.clock.ticks());
+        let JobContext { counts, clock, .. } = &*self.shared;
+        let result = f(&mut caches, clock.ticks());
         let layout_downloads = caches.layouts.queued_and_running();
         let chunk_downloads = caches.chunks.queued_and_running();
-        self.counts.pending_reads.set((layout_downloads.0 + chunk_downloads.0) as i64);
-        self.counts.running_reads.set((layout_downloads.1 + chunk_downloads.1) as i64);
-        self.counts.cache_bytes.set(caches.chunks.bytes().cast_signed());
-        self.counts.index_bytes.set(caches.layouts.bytes().cast_signed());
+        counts.pending_reads.set((layout_downloads.0 + chunk_downloads.0) as i64);
+        counts.running_reads.set((layout_downloads.1 + chunk_downloads.1) as i64);
+        counts.cache_bytes.set(caches.chunks.bytes().cast_signed());
+        counts.index_bytes.set(caches.layouts.bytes().cast_signed());
         let layouts = mem::take(&mut caches.layouts.effects);
         let chunks = mem::take(&mut caches.chunks.effects);
         drop(caches);
 
         // Drop the evicted chunks first, so that the new downloads can reuse their buffers.
         drop((layouts.evicted, chunks.evicted));
-        self.counts.cache_misses.add(chunks.misses);
+        counts.cache_misses.add(chunks.misses);
         if let Some(this) = self.this.upgrade() {
             for (_, segment) in layouts.started {
                 spawn_job_on(&self.runtime, Arc::clone(&this).download_layout(segment));
@@ -201,7 +183,7 @@ impl Reader {
     /// Wakes the long polls of partitions. A task does it, because the caller may hold locks.
     fn wake(&self, partitions: Vec<TopicPartitionId>) {
         if !partitions.is_empty() {
-            let replicas = Arc::clone(&self.replicas);
+            let replicas = Arc::clone(&self.shared.replicas);
             spawn_job_on(&self.runtime, async move {
                 partitions
                     .into_iter()
@@ -217,16 +199,16 @@ impl Reader {
         id: TopicPartitionId,
         f: impl FnOnce(&PartitionSegments) -> CachePoll<T>,
     ) -> CachePoll<T> {
-        self.metadata.with_segments(id, f).unwrap_or(Poll::Pending)
+        self.shared.metadata.with_segments(id, f).unwrap_or(Poll::Pending)
     }
 
     /// True if the fetch quota is exceeded (KIP-956). The partition is woken when the delay is over.
     fn is_throttled(&self, id: TopicPartitionId, config: &RemoteConfig) -> bool {
-        let delay_ms = self.quota.delay_ms(&config.fetch_quota, self.clock.ticks());
+        let delay_ms = self.quota.delay_ms(&config.fetch_quota, self.shared.clock.ticks());
         if delay_ms <= 0 {
             return false;
         }
-        self.counts.fetch_throttled.add(1);
+        self.shared.counts.fetch_throttled.add(1);
         let mut throttled = self.throttled.lock();
         if throttled.is_empty() {
             let this = Weak::clone(&self.this);
@@ -246,23 +228,24 @@ impl Reader {
 
 impl RemoteLogs for Reader {
     fn uploaded_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset> {
-        self.metadata.with_segments(replica.id(), |segments| segments.copied_end(log))
+        self.shared.metadata.with_segments(replica.id(), |segments| segments.copied_end(log))
     }
 
     fn verified_end(&self, replica: &Replica, log: &Lineage, wanted: Offset) -> Offset {
-        let verified =
-            |all: &PartitionSegments| self.offloads.verified_end(all, log, wanted, self.clock.ticks());
-        self.metadata.with_segments(replica.id(), verified).unwrap_or(log.local_start)
+        let JobContext { metadata, offloads, clock, .. } = &*self.shared;
+        let verified = |all: &PartitionSegments| offloads.verified_end(all, log, wanted, clock.ticks());
+        metadata.with_segments(replica.id(), verified).unwrap_or(log.local_start)
     }
 
     fn has_records(&self, replica: &Replica, log_start: Offset) -> bool {
         let has_records = |all: &PartitionSegments| all.ending_after(log_start).next().is_some();
-        self.metadata.with_segments(replica.id(), has_records).unwrap_or(true)
+        self.shared.metadata.with_segments(replica.id(), has_records).unwrap_or(true)
     }
 
     fn is_retention_paused_after_restore(&self) -> bool {
-        let grace_ms = self.replicas.config().remote.delete_grace_ms;
-        restored::is_recent(self.replicas.image().configs.broker_default(), grace_ms, self.clock.earliest())
+        let JobContext { replicas, clock, .. } = &*self.shared;
+        let grace_ms = replicas.config().remote.delete_grace_ms;
+        restored::is_recent(replicas.image().configs.broker_default(), grace_ms, clock.earliest())
     }
 
     fn read(
@@ -272,7 +255,7 @@ impl RemoteLogs for Reader {
         read: &RemoteRead,
     ) -> Poll<Result<RemoteRecords, ErrorCode>> {
         let id = replica.id();
-        let config = self.replicas.config();
+        let config = self.shared.replicas.config();
         if self.is_throttled(id, &config.remote) {
             return Poll::Pending;
         }
@@ -280,13 +263,13 @@ impl RemoteLogs for Reader {
             self.with_caches(|caches, now| caches.read(segments, log, read, now))
         });
         let result = ready!(self.to_replica_result(replica, result));
-        let counts = self.counts.for_topic(&replica.name().topic);
+        let counts = self.shared.counts.for_topic(&replica.name().topic);
         counts.fetch_requests.add(1);
         let bytes: usize = result.iter().flat_map(|records| &records.parts).map(|part| part.len()).sum();
         if bytes > 0 {
             counts.fetch_bytes.add(bytes as u64);
-            self.counts.cache_hits.add(1);
-            self.quota.record(&config.remote.fetch_quota, self.clock.ticks(), bytes);
+            self.shared.counts.cache_hits.add(1);
+            self.quota.record(&config.remote.fetch_quota, self.shared.clock.ticks(), bytes);
         }
         Poll::Ready(result)
     }
@@ -321,7 +304,8 @@ impl RemoteLogs for Reader {
         // A follower wants to begin its local log at `end`, and needs the epochs and producer state from the
         // segment before that offset. Wait until the catalog has been read, and then until it has the
         // segment, because it may lag behind the leader's.
-        let Some(found) = self.metadata.with_segments(replica.id(), find) else { return Poll::Pending };
+        let found = self.shared.metadata.with_segments(replica.id(), find);
+        let Some(found) = found else { return Poll::Pending };
         let Some(segment) = found else {
             self.report_missing_prefix(replica, last, epoch);
             return Poll::Pending;
@@ -329,7 +313,7 @@ impl RemoteLogs for Reader {
         self.problems.lock().end(ProblemKey::MissingPrefix(replica.id()));
         let layout = self.with_caches(|caches, now| caches.layout(&segment, now));
         let layout = ready!(self.to_replica_result(replica, layout));
-        let counts = self.counts.for_topic(&replica.name().topic);
+        let counts = self.shared.counts.for_topic(&replica.name().topic);
         counts.aux_requests.add(1);
         counts.aux_errors.add(u64::from(layout.is_err()));
         Poll::Ready(layout.map(|layout| RemotePrefix {

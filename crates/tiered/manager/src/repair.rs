@@ -23,8 +23,7 @@ async fn inventory(
     replica: &Replica,
     catalog: &PartitionSegments,
 ) -> Result<PartitionInventory, String> {
-    let listed = scan::list(&shared.bucket, &replica.name().topic, replica.id()).await;
-    let listed = listed.map_err(|error| error.to_string())?;
+    let listed = scan::list(&shared.bucket, &replica.name().topic, replica.id()).await?;
     let mut complete = HashSet::new();
     let mut chosen = Vec::new();
     for objects in listed.iter().filter(|objects| objects.is_complete()) {
@@ -38,7 +37,7 @@ async fn inventory(
     let mut scan = Scan::default();
     if !chosen.is_empty() {
         let history = shared.owner.history().await?;
-        scan = scan::read(&shared.bucket, &chosen, &history).await.map_err(|error| error.to_string())?;
+        scan = scan::read(&shared.bucket, &chosen, &history).await?;
     }
     Ok(PartitionInventory { listed, scan, complete })
 }

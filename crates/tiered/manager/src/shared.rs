@@ -6,7 +6,6 @@
 mod descriptions;
 mod measured;
 pub(crate) mod offloads;
-mod scrubs;
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -20,18 +19,16 @@ use ottla_metadata::ImageCell;
 use ottla_replica_manager::{LeaderLog, Replica, ReplicaManager};
 use ottla_tiered_core::{
     LocalLog, RemoteSegment, SegmentId,
+    repair::ScrubSchedule,
     sweep::{DeletionMarkers, GracePeriod},
 };
-use ottla_types::{Backoff, Clock, LeaderEpoch, Millis, Offset, TopicPartition, TopicPartitionId};
+use ottla_types::{Backoff, Clock, LeaderEpoch, Millis, Offset, TopicId, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-pub(crate) use self::{
-    descriptions::{DescriptionInputs, Descriptions},
-    measured::PartitionMeasurement,
-};
-use self::{offloads::Offloads, scrubs::Scrubs};
+use self::offloads::Offloads;
+pub(crate) use self::{descriptions::DescriptionInputs, measured::PartitionMeasurement};
 use crate::{TieringMetrics, metadata::RemoteMetadataLog, owner::Owner, quota::Quota};
 
 /// The components and state that the driver and its jobs share.
@@ -39,16 +36,17 @@ pub(crate) struct JobContext {
     pub(crate) bucket: Arc<Bucket>,
     pub(crate) metadata: Arc<RemoteMetadataLog>,
     pub(crate) owner: Arc<Owner>,
-    pub(crate) offloads: Arc<Offloads>,
+    pub(crate) offloads: Offloads,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) image: Arc<ImageCell>,
     pub(crate) controller: ActiveController,
-    pub(crate) counts: Arc<TieringMetrics>,
+    pub(crate) counts: TieringMetrics,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) request_timeout_ms: i64,
     pub(crate) random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
     pub(crate) copy_quota: Quota,
-    pub(crate) descriptions: Descriptions,
+    /// The topics whose descriptions this broker has checked, with the monotonic time of each check.
+    pub(crate) descriptions: Mutex<HashMap<TopicId, (DescriptionInputs, Millis)>>,
     /// The latest measurements of the tiered partitions that this broker leads.
     pub(crate) progress: Mutex<HashMap<TopicPartitionId, PartitionMeasurement>>,
     /// The known deletion markers of the partitions that this broker leads. Lock order: after the catalog.
@@ -59,7 +57,8 @@ pub(crate) struct JobContext {
     pub(crate) stored_starts: Mutex<HashMap<TopicPartitionId, Offset>>,
     /// The pending leaders whose last check has failed, with the message that was logged.
     pub(crate) blocked_leaders: Mutex<BTreeMap<TopicPartition, String>>,
-    pub(crate) scrubs: Scrubs,
+    /// The scrub schedules of the tiered partitions that this broker leads.
+    pub(crate) scrubs: Mutex<HashMap<TopicPartitionId, ScrubSchedule>>,
     pub(crate) stop: watch::Sender<bool>,
 }
 

@@ -83,20 +83,18 @@ async fn perform(command: &Command, mirror: &mut MirrorCommand<'_>) -> Result<bo
 fn reword(text: &str, mirror: &str, connection: &str) -> String {
     static ACTION: LazyLock<Regex> = LazyLock::new(|| {
         let actions = "list|create|alter|describe|resume|start|recover|stop(?: --drain| without --drain)?";
-        Regex::new(&format!(r" --({actions})\b((?: --watch)?)( first)?")).expect("valid")
+        Regex::new(&format!(r" --({actions})\b((?: --watch| --topics TOPIC)?)")).expect("valid")
     });
     let name = if mirror.is_empty() { "NAME".to_owned() } else { quoted(mirror) };
     let command = |found: &Captures<'_>| {
-        let first = found.get(3).map_or("", |word| word.as_str());
         let words = match &found[1] {
             "list" => "list".to_owned(),
             "stop --drain" => format!("cutover {name}"),
-            "stop" if !first.is_empty() => format!("cutover {name}"),
             "stop" | "stop without --drain" => format!("cutover {name} --emergency"),
             "start" => format!("start {name} --topics PATTERN"),
             action => format!("{action} {name}"),
         };
-        format!(" `ottla mirror{connection} {words}{}`{first}", &found[2])
+        format!(" `ottla mirror{connection} {words}{}`", &found[2])
     };
     ACTION.replace_all(text, command).into_owned()
 }
@@ -109,12 +107,11 @@ mod tests {
     fn suggests_own_commands_when_a_broker_names_options_of_the_tool() {
         for (text, expected) in [
             ("See --list", "See `ottla mirror -b h list`"),
-            ("Use --stop first", "Use `ottla mirror -b h cutover m` first"),
             ("with --stop --drain.", "with `ottla mirror -b h cutover m`."),
             ("use --stop without --drain.", "use `ottla mirror -b h cutover m --emergency`."),
             (
-                "with --stop, or with --recover",
-                "with `ottla mirror -b h cutover m --emergency`, or with `ottla mirror -b h recover m`",
+                "with --stop --topics TOPIC, or with --recover",
+                "with `ottla mirror -b h cutover m --emergency --topics TOPIC`, or with `ottla mirror -b h recover m`",
             ),
             ("topic a--stop", "topic a--stop"),
         ] {

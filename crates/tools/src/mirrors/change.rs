@@ -93,7 +93,7 @@ impl MirrorCommand<'_> {
         if self.ask.is_some() {
             let status = self.describe_selected().await?;
             if let Some((name, _)) = status.topics.iter().find(|(_, it)| it.state().follows_source()) {
-                bail!("the topic {name} is still mirrored. Use --stop first");
+                bail!("the topic {name} is still mirrored. Use --stop --drain first");
             }
             let effect =
                 format!("This deletes the settings of the mirror {} of {}.", self.name, status.servers);

@@ -50,7 +50,10 @@ impl MirrorCommand<'_> {
             comparison.add_acls(&access, &|acl| access.source.acls.contains(acl));
         }
         if !comparison.differences.is_empty() {
-            self.print_line("ACLs will follow the source again, which adds those that only the source has.");
+            self.print_line(
+                "ACLs will follow the source again, which adds those that only the source has. It also \
+                 deletes the copied ones that the source has revoked.",
+            );
         }
         self.conclude(comparison)
     }

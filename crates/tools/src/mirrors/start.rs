@@ -32,7 +32,6 @@ impl MirrorCommand<'_> {
             let none = "--topics matches no topic that both clusters have, and that the mirror selects";
             bail!("{}", status.notes.first().map_or(none, |note| &note.text));
         }
-        self.check_no_transaction(&names).await?;
         self.check_acls_before_start(&status, &names).await?;
         let effect =
             format!("Clients can no longer write to {}: {}.", count(names.len(), "topic"), few(&names));
@@ -40,6 +39,8 @@ impl MirrorCommand<'_> {
             return Ok(true);
         }
         let before = self.query(Action::Describe).await?;
+        // This comes last, because a transaction may begin while the operator is asked.
+        self.check_no_transaction(&names).await?;
         self.start_topics(&names).await?;
         self.print_line(format!("Made {} read-only.", count(names.len(), "topic")));
         let after = self.wait_until_compared(&before, &names, timeout_s).await?;
@@ -131,9 +132,11 @@ impl MirrorCommand<'_> {
                  its records in the directories {name}-PARTITION.*-stray."
             )
         });
-        let bucket =
-            "Records that are only in object storage are deleted after ottla.remote.delete.grace.ms.";
-        let effects: Vec<String> = effects.chain([bucket.to_owned()]).collect();
+        let losses = [
+            "Records that are only in object storage are deleted after ottla.remote.delete.grace.ms.",
+            "A group that the source does not know keeps its offsets. Reset them if its output is set aside.",
+        ];
+        let effects: Vec<String> = effects.chain(losses.map(str::to_owned)).collect();
         if !self.confirm(effects.clone(), "Set these topics aside?")? {
             return Ok(true);
         }

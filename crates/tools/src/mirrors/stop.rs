@@ -11,9 +11,9 @@
 //!    the source has left open, and accepts writes.
 //! 3. The tool prints what is or may be missing in this cluster.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use ottla_mirror_core::{
-    Action, GroupState, PartitionStatus, Status,
+    Action, PartitionStatus, Status,
     compare::{Comparison, DifferenceKind},
     drain::{Drain, DrainRound},
 };
@@ -38,6 +38,11 @@ impl MirrorCommand<'_> {
     /// records behind.
     pub(crate) async fn stop(&mut self, is_planned: bool, timeout_s: u32) -> Result<bool> {
         if !self.confirm(preview(&self.describe_selected().await?, is_planned), "Cut over?")? {
+            // A dry run reveals the differences while the applications still use the source.
+            if is_planned {
+                let (_, comparison) = Box::pin(self.run_drain_round()).await?;
+                self.conclude(comparison)?;
+            }
             return Ok(true);
         }
         let timeout_ms = i64::from(timeout_s) * 1000;
@@ -49,17 +54,16 @@ impl MirrorCommand<'_> {
         } else {
             self.describe_selected().await?
         };
-        self.alter_mirror_topics(&before, &MirrorChange::Stop).await?;
+        let stopped = self.alter_mirror_topics(&before, &MirrorChange::Stop).await?;
         let mut after = self.wait_until_writable(&before, timeout_ms.min(WRITABLE_MS)).await?;
-        let is_writable = self.print_writable(&before, &after);
+        let is_writable = self.print_writable(stopped, &before, &after);
         if is_planned {
             // The mirror cannot block writes at the source, so check for records that arrived there after the
             // drain.
-            match self.query(Action::CompareEndOffsets).await {
-                Ok(compared) => after = compared,
-                Err(error) => {
-                    self.print_line(format!("note: later writes at the source are unknown: {error}"))
-                }
+            let compared = self.query(Action::CompareEndOffsets).await.map(|compared| after = compared);
+            let note = after.notes.iter().find(|note| note.is_error).map(|note| note.text.clone());
+            if let Some(error) = compared.map_or_else(|error| Some(error.to_string()), |()| note) {
+                self.print_line(format!("note: later writes at the source are unknown: {error}"));
             }
         }
         let is_lossless = self.print_losses(&before, &after);
@@ -141,12 +145,12 @@ impl MirrorCommand<'_> {
         }
     }
 
-    /// Prints which topics accept writes. Returns true if all do.
-    fn print_writable(&mut self, before: &Status, after: &Status) -> bool {
+    /// Prints which topics accept writes, and how many this command has `stopped`. Returns true if all do.
+    fn print_writable(&mut self, stopped: usize, before: &Status, after: &Status) -> bool {
         let waiting = unwritable(before, after);
-        let topics = count(before.topics.len(), "topic");
+        let [topics, all] = [stopped, before.topics.len()].map(|number| count(number, "topic"));
         self.print_line(match waiting.count() {
-            0 => format!("Cut over {topics}. Clients can write to this cluster now."),
+            0 => format!("Cut over {topics}. Clients can now write to {all} here."),
             _ => format!(
                 "Cut over {topics}, but {waiting} cannot take writes until they have a leader. See \
                 --describe."
@@ -192,7 +196,6 @@ impl MirrorCommand<'_> {
     /// Prints what else an emergency cutover may have lost, and how the clusters differ.
     async fn print_risks(&mut self, before: &Status, after: &Status) {
         let mut risks = Comparison::default();
-        risks.add_notes(&before.notes);
         risks.add_deleted_acls(after);
         let mut oldest_ms = None;
         for (topic, index, _) in before.copied_partitions() {
@@ -218,11 +221,9 @@ impl MirrorCommand<'_> {
              mirror has not seen yet has no offsets, and follows auto.offset.reset."
         ));
         for group in &before.groups {
-            let text = match group.state {
-                _ if group.is_before_log_start => {
-                    "these groups may skip records, which are already deleted here"
-                }
-                GroupState::Local => "these groups keep the offsets that they have committed in this cluster",
+            let text = match (group.is_before_log_start, group.has_own_offsets) {
+                (true, _) => "these groups may skip records, which are already deleted here",
+                (_, true) => "these groups may skip or repeat records, because they have committed here",
                 _ => continue,
             };
             risks.add(None, text, Some(format!("{} in {}", group.group, group.topic)));
@@ -232,13 +233,19 @@ impl MirrorCommand<'_> {
                 may skip work";
             risks.add(None, text, Some(topic.clone()));
         }
-        let access = if before.is_source_down { None } else { self.query_access(EMERGENCY_MS).await.ok() };
+        let access = match before.is_source_down {
+            true => Err(anyhow!("the source does not answer")),
+            false => self.query_access(EMERGENCY_MS).await,
+        };
+        // Without the source, the errors that concern all topics only repeat that it is unreachable.
+        risks
+            .add_notes(before.notes.iter().filter(|it| access.is_ok() || !it.is_error || it.topic.is_some()));
         match access {
-            Some((notes, access)) => {
+            Ok((notes, access)) => {
                 risks.differences.extend(notes.differences);
                 risks.add_access(&access, before, &before.groups, self.topics.is_none());
             }
-            None => risks.add(None, "not compared: ACLs and users, because the source does not answer", None),
+            Err(error) => risks.add(None, &format!("not compared: ACLs and users ({error})"), None),
         }
         self.print_comparison(&risks);
         self.comparison = Some(risks);
@@ -261,15 +268,18 @@ fn unwritable(stopped: &Status, status: &Status) -> FirstFew {
 fn preview(status: &Status, is_planned: bool) -> [String; 2] {
     let topics = status.topics.iter().filter(|(_, it)| it.state().follows_source());
     let names = few(topics.clone().map(|(name, _)| name));
-    let lag =
-        status.copied_partitions().filter_map(|(.., partition)| partition?.lag).fold(0, i64::saturating_add);
-    let records = count(lag.max(0), "record");
+    // Unlike the lag, the last known end of the source remains during an outage.
+    let lags = status.copied_partitions().filter_map(|(.., it)| it?.source_offset?.checked_sub(it?.offset));
+    let records = count(lags.map(|lag| lag.max(0)).fold(0, i64::saturating_add), "record");
     let consequence = match is_planned {
-        true => format!("It first copies at least {records}, and waits until the source is idle."),
-        false => format!("At least {records} will be missing, and open transactions are aborted."),
+        true => "It first waits until everything is copied and the source is idle",
+        false => "Whatever is not copied yet will be missing, and open transactions are aborted",
     };
     let topics = count(topics.count(), "topic");
-    [format!("The cutover ends the copying of {topics}, and lets clients write to: {names}."), consequence]
+    [
+        format!("The cutover ends the copying of {topics}, and lets clients write to: {names}."),
+        format!("{consequence}. The last known lag is {records}."),
+    ]
 }
 
 /// Describes each known difference between a partition and its source after the cutover.

@@ -54,7 +54,7 @@ pub fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Res
     {
         let why = format!(
             "it runs Kafka, which would write into the mirrored topic {topic}. Cut over with \
-             kafka-cluster-mirrors --stop first"
+             kafka-cluster-mirrors --stop --drain first"
         );
         return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why));
     }

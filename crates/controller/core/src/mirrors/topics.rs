@@ -175,7 +175,7 @@ impl DecisionBuilder<'_, '_> {
                 start_epoch: Some(epoch),
                 ..TopicMirror::new(mirror, MirrorState::Mirroring)
             };
-            self.write_topic_state(name, stored::clear_partitions(&configs)?)?;
+            self.write_topic_state(name, COMPLETE.clear(&configs)?)?;
             self.write_topic_state(name, [CUTOVER.write(&configs, None)?])?;
             self.store_topic_mirror(name, &mirrored)?;
             self.raise_all_epochs(&topic, epoch);

@@ -74,11 +74,11 @@ impl Snapshots {
         planned.collect()
     }
 
-    /// Returns the partitions of mirror topics in which a group needs a position, or has a copied one.
+    /// Returns the partitions of mirror topics in which a group needs a position, or has a current one.
     fn partitions_of(&self, id: &str, local: &LocalPositions) -> BTreeSet<TopicPartition> {
         let group = self.newest().and_then(|it| it.groups.get(id));
         let stored =
-            local.iter().filter(|(_, (it, origin))| *origin == PositionOrigin::Mirror && it.offset >= 0);
+            local.iter().filter(|(_, (it, origin))| *origin != PositionOrigin::BeforeStart && it.offset >= 0);
         let mut partitions: BTreeSet<_> = stored.map(|(at, _)| at.clone()).collect();
         partitions.extend(group.iter().flat_map(|it| it.positions.keys().cloned()));
         // Members may be reading a partition in which they have not committed yet. Without a position,
@@ -133,7 +133,7 @@ impl Snapshots {
     }
 
     /// Returns the state of a group in each of its topics. Without any snapshot, as after a restart while the
-    /// source is down, its copied positions count as behind.
+    /// source is down, its positions count as different from the source's.
     pub fn statuses(&self, id: &str, local: &LocalPositions) -> Vec<GroupStatus> {
         let group = self.newest().and_then(|it| it.groups.get(id));
         let has_members = group.is_some_and(|it| it.has_members);
@@ -148,12 +148,13 @@ impl Snapshots {
             let (start, end) = self.log(&at).map_or((0, 0), |log| (log.log_start, log.offset));
             let is_local = origin == PositionOrigin::Client;
             let is_lower = group.is_none() || source.is_some_and(|it| stored.offset < it.offset);
-            let is_behind = match source {
-                _ if is_local => is_lower,
+            let differs = match source {
+                Some(source) if is_local => source.offset != stored.offset,
+                None if is_local => stored.offset > start,
                 Some(source) => (source.offset, &source.metadata) != (stored.offset, &stored.metadata),
                 None => stored.offset >= 0 && !has_members,
             };
-            let state = match (has_members && (is_behind || stored.offset < end), is_local, is_behind) {
+            let state = match (has_members && (differs || stored.offset < end), is_local, differs) {
                 (true, ..) => GroupState::Active,
                 (_, true, _) => GroupState::Local,
                 (.., true) => GroupState::Behind,
@@ -163,7 +164,7 @@ impl Snapshots {
             status.state = status.state.max(state);
             status.offset_sum = status.offset_sum.wrapping_add(source.map_or(0, |it| it.offset));
             status.repeats |= !has_members && !is_local && group.is_some_and(|it| it.repeats.contains(&at));
-            status.is_behind |= is_behind;
+            status.has_own_offsets |= is_local && differs;
             // `choose` moves a position up to the log start, after which it has no epoch and no metadata.
             let is_deleted = start > 0 && (stored.offset < start || stored == Position::at(start));
             status.is_before_log_start |= is_deleted && is_lower && !is_local;

@@ -100,6 +100,15 @@ fn waits_for_a_topic_only_while_the_source_has_it() {
 }
 
 #[test]
+fn does_not_advise_waiting_for_a_failed_topic() {
+    let mut coordinator = Coordinator::default();
+    let mut here = logs(&[("in", 1000), ("out", 5)]);
+    log(&mut here, "out").problem = Some(MirrorProblem::Differs(5));
+    coordinator.run(here, Some(snapshot(10, &[("in", 1000), ("out", 9)])));
+    assert!(coordinator.snapshots.note(Millis(0)).is_some_and(|it| it.text.contains("repair it")));
+}
+
+#[test]
 fn forgets_snapshots_when_the_source_is_truncated() {
     let mut coordinator = Coordinator::default();
     for offset in 1..10 {
@@ -158,14 +167,26 @@ fn stores_no_offset_beyond_the_records() {
 fn replaces_a_local_commit_only_when_it_precedes_the_failback() {
     let mut failback = Coordinator::with(7, PositionOrigin::BeforeStart);
     assert_eq!([failback.round(9, 0, 1), failback.round(9, 1, 1)], [Some(7), Some(9)]);
-    for (offset, is_behind) in [(7, true), (9, false), (11, false)] {
+    for (offset, differs) in [(7, true), (9, false), (11, true)] {
         let mut coordinator = Coordinator::with(offset, PositionOrigin::Client);
         assert_eq!(coordinator.round(9, 0, 0), Some(offset));
-        assert_eq!(
-            (coordinator.status().state, coordinator.status().is_behind),
-            (GroupState::Local, is_behind)
-        );
+        let status = coordinator.status();
+        assert_eq!((status.state, status.has_own_offsets), (GroupState::Local, differs));
     }
+}
+
+#[test]
+fn names_a_local_commit_when_the_source_has_members_or_no_known_offset() {
+    let mut reading = snapshot(9, &[("in", 1000)]);
+    reading.groups.values_mut().for_each(|it| it.has_members = true);
+    for taken in [Some(reading), Some(snapshot(-1, &[("in", 1000)])), None] {
+        let mut coordinator = Coordinator::with(500, PositionOrigin::Client);
+        assert_eq!(coordinator.run(logs(&[("in", 1000)]), taken), Some(500));
+        assert!(coordinator.status().has_own_offsets);
+    }
+    let mut at_start = Coordinator::with(0, PositionOrigin::Client);
+    at_start.round(-1, 0, 0);
+    assert!(!at_start.status().has_own_offsets);
 }
 
 #[test]

@@ -48,7 +48,7 @@ impl MirrorLink {
     /// Gives each group that has configs at the source the same ones here. After the first cutover, a group
     /// may have moved, so its values are only added, and no longer changed or removed.
     pub(crate) async fn copy_group_configs(&self, source: &Source, report: &mut Status) {
-        let has_cut_over = self.topics().iter().any(|topic| !topic.state.follows_source());
+        let has_cut_over = self.has_cut_over();
         for (id, values) in Box::pin(source.group_configs(report)).await {
             let resource = ConfigResource { kind: ResourceType::GROUP, name: id.as_str().into() };
             let local = self.context.image.get().configs.get(&resource).clone();

@@ -31,16 +31,15 @@ pub(super) struct ListedGroup {
     has_members: bool,
 }
 
-/// Reads all selected groups as the mirror would, and adds a note for each failure. Returns their number.
-pub(crate) async fn check_groups(source: &SourceMetadata, status: &mut Status) -> Result<usize, String> {
+/// Reads all selected groups as the mirror would, and adds a note for each failure.
+pub(crate) async fn check_groups(source: &SourceMetadata, status: &mut Status) -> Result<(), String> {
     let (listed, errors) = source.list_groups().await;
     if !errors.is_empty() {
         return Err(errors.join("; "));
     }
-    let count = listed.len();
     status.notes.extend(source.read_groups(listed, false).await.1.into_iter().map(Note::error));
     source.source.group_configs(status).await;
-    Ok(count)
+    Ok(())
 }
 
 impl SourceMetadata {

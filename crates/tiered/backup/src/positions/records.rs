@@ -1,8 +1,7 @@
 //! Builds the internal topic records from which the coordinators load the restored positions.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
-use bytes::Bytes;
 use ottla_groups::{
     Record, RecordError,
     modern::{GroupEpoch, ModernRecord},
@@ -13,22 +12,24 @@ use ottla_share_state::{LeaderEpochHistory, ShareKey, state};
 use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, TopicPartitionId, partition_for_key};
 
 use super::{Positions, snapshot::Group};
+use crate::contents::Entry;
 
 /// Epoch of a restored share group and of its state. A new group has the same epoch.
 const SHARE_EPOCH: i32 = 1;
 
-/// Partition, key and value of a record.
-type PartitionedRecord = (TopicPartitionId, Bytes, Option<Bytes>);
+/// The records of each partition.
+type Records = HashMap<TopicPartitionId, Vec<Entry>>;
 
 impl Positions {
     /// Returns the records of `__consumer_offsets` and `__share_group_state`. Offset retention restarts at
     /// `now`, so that no offset expires before its group has reconnected.
-    pub(crate) fn records(&self, image: &Image, now: Millis) -> Result<Vec<PartitionedRecord>, RecordError> {
-        let mut partitioned = Vec::new();
+    pub(crate) fn records(&self, image: &Image, now: Millis) -> Result<Records, RecordError> {
+        let mut partitioned = Records::new();
         let mut add_record = |topic: &str, coordinator_key: &str, (key, value)| {
             let Some(topic) = image.topic(topic).filter(|topic| topic.partition_count() > 0) else { return };
             let partition = partition_for_key(coordinator_key, topic.partition_count());
-            partitioned.push((TopicPartitionId { topic: topic.id, partition }, key, value));
+            let id = TopicPartitionId { topic: topic.id, partition };
+            partitioned.entry(id).or_default().push((Some(key), value));
         };
         for (id, group) in &self.groups {
             let records =

@@ -1,13 +1,13 @@
 //! The metadata and the logs of the new cluster's first node.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
 use ottla_codec::{
-    StrBytes,
     persisted::metadata::{MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord},
+    text::wire,
 };
 use ottla_config::mirror;
 use ottla_metadata::{MetadataEntry, ResourceType, Topic, directory, feature};
@@ -21,7 +21,7 @@ use ottla_types::{
 use uuid::Uuid;
 
 use super::{Plan, Progress, is_left_out};
-use crate::contents::{backed_up_records, producer_ids};
+use crate::contents::{Entry, backed_up_records, producer_ids};
 
 /// Broker epoch of the node in the restored metadata. The log directories must be closed with this epoch, so
 /// that the controller sees a clean shutdown and knows that they have all records.
@@ -34,9 +34,6 @@ const SKIPPED_EPOCHS: LeaderEpoch = 1000;
 const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
 /// Size in bytes at which a batch of an internal topic ends. Further records begin a new batch.
 const BATCH_BYTES: usize = 256 << 10;
-
-/// Key and value of a record.
-type Entry = (Option<Bytes>, Option<Bytes>);
 
 /// The nodes and log directories that the cluster is restored to.
 #[derive(Clone, Debug)]
@@ -119,7 +116,7 @@ impl Plan {
         }));
         for partition in self.placed_partitions(target) {
             if partition.old_id.partition == 0 {
-                let name = StrBytes::from_string(partition.topic.name.to_string());
+                let name = wire(&partition.topic.name);
                 records
                     .push(TopicRecord { name, topic_id: partition.topic_id.0, ..Default::default() }.into());
             }
@@ -169,7 +166,7 @@ impl Plan {
     /// If `dirs` lacks a log dir of the target.
     pub fn write_logs(&self, target: &Target, dirs: &[LogDir], progress: Progress<'_>) -> Result<(), String> {
         let partitions = self.placed_partitions(target);
-        let mut internal = self.internal_records(target.now)?;
+        let mut internal = self.positions.records(self.image(), target.now).map_err(|error| error.0)?;
         for partition in &partitions {
             let remote_prefix = self
                 .tiered_logs
@@ -268,15 +265,6 @@ impl Plan {
         let entries: Vec<Entry> =
             live.chain(deleted).chain(discarded).map(|record| (None, Some(record.encode()))).collect();
         pack_into_batches(&entries, now)
-    }
-
-    /// Returns the records for the coordinators' internal topics, keyed by the partition ids in the backup.
-    fn internal_records(&self, now: Millis) -> Result<HashMap<TopicPartitionId, Vec<Entry>>, String> {
-        let mut records: HashMap<TopicPartitionId, Vec<Entry>> = HashMap::new();
-        for (id, key, value) in self.positions.records(self.image(), now).map_err(|error| error.0)? {
-            records.entry(id).or_default().push((Some(key), value));
-        }
-        Ok(records)
     }
 }
 

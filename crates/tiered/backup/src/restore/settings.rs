@@ -1,14 +1,11 @@
 //! Finds the settings of a new node that would expose or delete restored data.
 
-use std::ops::Range;
-
 use ottla_config::{BrokerConfig, guards::restrict_access};
 use ottla_metadata::{Image, Topic};
 use ottla_storage_core::retention::RetentionLimits;
 use ottla_tiered_manager::guards;
-use ottla_types::{Millis, Offset};
 
-use super::{Plan, format_time, partitions_of, state::stored_guards};
+use super::{Plan, format_time, state::stored_guards};
 
 /// Returns a message for each way in which a further node protects the data less than the first node did at
 /// the time of the restore. Reads the files of the trust stores.
@@ -55,17 +52,5 @@ impl Plan {
         let config = self.config_of(topic);
         let limits = RetentionLimits { ms: config.retention_ms, bytes: config.retention_bytes };
         if config.has_retention() { limits } else { RetentionLimits::NONE }
-    }
-
-    /// Returns the partitions of a tiered topic that lose records to these limits, with those offsets.
-    pub(super) fn expiring(
-        &self,
-        topic: &Topic,
-        limits: RetentionLimits,
-        now: Millis,
-    ) -> Vec<(i32, Range<Offset>)> {
-        let tiered_logs = self.tiered_logs.range(partitions_of(topic.id));
-        let all = tiered_logs.map(|(id, tiered_log)| (id.partition, tiered_log.expiring(limits, now)));
-        all.filter(|(_, offsets)| !offsets.is_empty()).collect()
     }
 }

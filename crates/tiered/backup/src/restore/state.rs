@@ -10,10 +10,7 @@
 //! - The schema registry skips ids, because the lost cluster may have assigned some after its last backup.
 //! - Mirrors are paused, because their credentials are not backed up, and a restore test must not copy.
 
-use ottla_codec::{
-    persisted::metadata::{ConfigRecord, MetadataRecord},
-    text::wire,
-};
+use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_config::{
     Overrides, SchemaRegistryConfig,
     mirror::{TOPIC, TopicMirror},
@@ -22,12 +19,15 @@ use ottla_config::{
     schema_ids,
     state::{StateWrite, UnreadableState},
 };
-use ottla_metadata::{MetadataEntry, ResourceType};
+use ottla_metadata::ResourceType;
 use ottla_mirror_state::stored::{MIRRORS, Mirror};
 use ottla_tiered_manager::guards;
 use ottla_types::{Millis, MirrorState};
 
-use super::{Plan, UnknownGroups, topics::set_config};
+use super::{
+    Plan, UnknownGroups,
+    topics::{apply, config_record, set_config},
+};
 
 /// Maximum number of characters in one chunk of the guards' JSON. A string in a metadata record is limited to
 /// 32 kB, and an escaped character can take six bytes.
@@ -55,7 +55,7 @@ impl Plan {
             || self.config.schema_registry.is_on()
             || self.image().topic(SchemaRegistryConfig::TOPIC).is_some();
         if has_registry {
-            self.backup.image.apply(&MetadataEntry::Record(record(&schema_ids::skip(size)), 0));
+            apply(&mut self.backup.image, record(&schema_ids::skip(size)));
             self.skipped_schema_ids = Some(size);
         }
     }
@@ -76,7 +76,7 @@ impl Plan {
             if !old.is_stopped
                 && let Ok(write) = MIRRORS.at(name).write(defaults, Some(&Mirror { is_stopped: true, ..old }))
             {
-                self.backup.image.apply(&MetadataEntry::Record(record(&write), 0));
+                apply(&mut self.backup.image, record(&write));
                 self.left_out.push(format!(
                     "the credentials of the mirror {name}, which is paused. Continue with ottla mirror \
                      alter, and ottla mirror resume"
@@ -106,12 +106,7 @@ pub(super) fn stored_guards(defaults: &Overrides) -> Result<Option<Values>, Unre
 }
 
 fn record(write: &StateWrite) -> MetadataRecord {
-    MetadataRecord::from(ConfigRecord {
-        resource_type: ResourceType::BROKER.0,
-        name: wire(&write.key),
-        value: write.value.as_deref().map(wire),
-        ..Default::default()
-    })
+    config_record(ResourceType::BROKER, "", &write.key, write.value.as_deref())
 }
 
 #[cfg(test)]

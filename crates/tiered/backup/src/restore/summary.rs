@@ -1,6 +1,6 @@
 //! The summary that tells an operator which data is restored and which is not.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 use ottla_metadata::Topic;
 use ottla_tiered_core::scan::RecoveredLog;
@@ -86,12 +86,12 @@ impl Plan {
         for topic in tiered {
             let limits = self.retention_of(topic);
             let by = format!("retention.ms={}, retention.bytes={}", limits.ms, limits.bytes);
-            for (partition, offsets) in self.expiring(topic, limits, now) {
-                let last = offsets.end - 1;
-                lines.push(format!(
-                    "  offsets {} to {last} of {}-{partition} ({by})",
-                    offsets.start, topic.name
-                ));
+            for (id, tiered_log) in self.tiered_logs.range(partitions_of(topic.id)) {
+                let Range { start, end } = tiered_log.expiring(limits, now);
+                if start < end {
+                    let name = format!("{}-{}", topic.name, id.partition);
+                    lines.push(format!("  offsets {start} to {} of {name} ({by})", end - 1));
+                }
             }
         }
         lines.extend(self.expiring_compacted(now));

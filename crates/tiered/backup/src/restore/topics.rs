@@ -24,10 +24,10 @@ use std::{
 use futures::{StreamExt as _, stream};
 use ottla_bucket::Bucket;
 use ottla_codec::{
-    StrBytes,
     persisted::metadata::{
         ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
     },
+    text::wire,
 };
 use ottla_config::mirror::TOPIC;
 use ottla_config::preserved_topic_configs::{self, Values};
@@ -174,7 +174,7 @@ impl Plan {
 pub(super) fn first_image(newest: &TopicDescription, catalog_partitions: i32) -> Image {
     let mut image = Image::new();
     for (name, level) in &newest.features {
-        let record = FeatureLevelRecord { name: text(name), feature_level: *level, ..Default::default() };
+        let record = FeatureLevelRecord { name: wire(name), feature_level: *level, ..Default::default() };
         apply(&mut image, record.into());
     }
     let replicas = newest.replicas.min(3);
@@ -205,7 +205,7 @@ fn put_topic(image: &mut Image, topic: &TopicDescription) {
         }
         apply(
             image,
-            TopicRecord { name: text(&topic.name), topic_id: topic.id.0, ..Default::default() }.into(),
+            TopicRecord { name: wire(&topic.name), topic_id: topic.id.0, ..Default::default() }.into(),
         );
     }
     let known = image.topic_by_id(topic.id).map_or(0, |known| known.partition_count());
@@ -244,20 +244,25 @@ fn remove_topic(image: &mut Image, id: TopicId) {
 
 /// Sets a config of a topic. `None` removes it.
 pub(super) fn set_config(image: &mut Image, topic: &str, key: &str, value: Option<&str>) {
-    let record = ConfigRecord {
-        resource_type: ResourceType::TOPIC.0,
-        resource_name: text(topic),
-        name: text(key),
-        value: value.map(text),
+    apply(image, config_record(ResourceType::TOPIC, topic, key, value));
+}
+
+/// Returns the record that sets a config. `None` removes it.
+pub(super) fn config_record(
+    kind: ResourceType,
+    resource: &str,
+    key: &str,
+    value: Option<&str>,
+) -> MetadataRecord {
+    MetadataRecord::from(ConfigRecord {
+        resource_type: kind.0,
+        resource_name: wire(resource),
+        name: wire(key),
+        value: value.map(wire),
         ..Default::default()
-    };
-    apply(image, record.into());
+    })
 }
 
-fn apply(image: &mut Image, record: MetadataRecord) {
+pub(super) fn apply(image: &mut Image, record: MetadataRecord) {
     image.apply(&MetadataEntry::Record(record, 0));
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }

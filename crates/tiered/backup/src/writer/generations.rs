@@ -27,25 +27,14 @@ use crate::{
 const READ_BACK_ROUNDS: u64 = 10;
 
 impl Round<'_> {
-    /// Writes a section, unless the bucket already has an intact object with the same entries. Returns the
-    /// object's name and the hash of the entries.
+    /// Writes a section, unless the object of the previous round is the newest, is intact, and has the same
+    /// entries. With `is_forced`, it is written in any case. Returns the object's name and the entries' hash.
     pub(super) async fn store(
         &self,
         section: BackupSection,
         epoch: LeaderEpoch,
-        entries: Vec<Bytes>,
-    ) -> Result<(BackupObjectName, u64), String> {
-        self.store_unless_unchanged(self.previously_written.get(&section).copied(), section, epoch, entries)
-            .await
-    }
-
-    /// Writes a section, unless the object `previous` is the newest, is intact, and has the same hash.
-    pub(super) async fn store_unless_unchanged(
-        &self,
-        previous: Option<(BackupObjectName, u64)>,
-        section: BackupSection,
-        epoch: LeaderEpoch,
-        entries: Vec<Bytes>,
+        entries: &[Bytes],
+        is_forced: bool,
     ) -> Result<(BackupObjectName, u64), String> {
         // Skip the first entry of the metadata. It has the metadata offset, which also grows with changes
         // that are not backed up, such as those of an ISR.
@@ -55,14 +44,15 @@ impl Round<'_> {
         let hash = hasher.finish();
         let epoch = self.winning_epoch(section, epoch).await;
         // An unchanged object is reused. Every `READ_BACK_ROUNDS` rounds, it must also prove to be intact.
-        if let Some((name, previous_hash)) = previous
+        if !is_forced
+            && let Some(&(name, previous_hash)) = self.previously_written.get(&section)
             && previous_hash == hash
             && self.listed.newest_in(section, epoch) == Some(name)
             && (!self.number.is_multiple_of(READ_BACK_ROUNDS) || self.read(name).await?.is_some())
         {
             return Ok((name, hash));
         }
-        let name = self.put(section, epoch, &entries).await?;
+        let name = self.put(section, epoch, entries).await?;
         match self.read(name).await? {
             Some(_) => Ok((name, hash)),
             None => {

@@ -11,7 +11,7 @@ use super::{EncodedIndexes, IndexChecksums, IndexSizes, chunk::digest, formats};
 const INTERVAL_BYTES: u64 = 64 << 10;
 
 /// Builds the indexes while a segment is read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct IndexBuilder {
     base: Offset,
     /// Position of the next batch.
@@ -32,17 +32,7 @@ pub struct IndexBuilder {
 impl IndexBuilder {
     /// Begins the indexes of the segment with this base offset. The indexes get an entry per 64 KiB.
     pub fn new(base: Offset) -> Self {
-        Self {
-            base,
-            position: 0,
-            indexed_position: 0,
-            max_timestamp: NO_TIMESTAMP,
-            unindexed_max: None,
-            digest: 0,
-            offsets: Vec::new(),
-            times: Vec::new(),
-            digests: Vec::new(),
-        }
+        Self { base, max_timestamp: NO_TIMESTAMP, ..Self::default() }
     }
 
     /// Adds the next batch.

@@ -144,7 +144,7 @@ impl TrackedPartition {
             self.first_seen.clear();
             shared.progress.lock().remove(&self.replica.id());
             shared.stored_starts.lock().remove(&self.replica.id());
-            shared.scrubs.forget(self.replica.id());
+            shared.scrubs.lock().remove(&self.replica.id());
         }
     }
 

@@ -82,7 +82,10 @@ pub(crate) async fn version_configs(context: &RoundContext<'_>) {
     }
 }
 
-/// Raises the version if the configs have changed. If several brokers try that, one of them succeeds.
+/// Raises the version if the configs have changed, unless another broker does that first.
+///
+/// Brokers take turns, because Kafka's controllers do not compare the old value. Concurrent writes could then
+/// lower the version, which would look like a rollback.
 async fn raise_version(
     context: &RoundContext<'_>,
     image: &Image,
@@ -93,7 +96,12 @@ async fn raise_version(
     if VERSION.get(defaults)?.is_some_and(|(_, versioned)| versioned == checksum) {
         return Ok(());
     }
+    let turn = image.alive_brokers().filter(|it| it.runs_ottla() && it.id < context.replicas.node()).count();
+    sleep(TIMEOUT * turn as u32).await;
     context.owner.confirm_deletions().await?;
+    if version_of(&context.owner.image.get()) != version_of(image) {
+        return Ok(());
+    }
     // With the clock, the new version is also above those that an accepted rollback has abandoned.
     let version = version_of(image).saturating_add(1).max(context.clock.wall().0);
     let write = VERSION.write(defaults, Some(&(version, checksum)))?;

@@ -169,8 +169,8 @@ impl Rounds<'_> {
         }
         if let Some(name) = missing {
             return Ok(Some(OwnershipStatus::Refused(format!(
-                "the bucket has no owner, and lacks this cluster's segments, such as {name}. Give all brokers \
-                 the same ottla.remote.storage.url. If the old bucket is lost, run ottla remote claim"
+                "the bucket has no owner, and lacks this cluster's segments, such as {name}. Check \
+                 ottla.remote.storage.url and its mount. If the old bucket is lost, run ottla remote claim"
             ))));
         }
         let claim = Claim { identity: identity.clone(), parent: None };

@@ -77,7 +77,7 @@ impl Reader {
     /// Loads the manifest and the indexes of a segment into the cache.
     pub(super) async fn download_layout(self: Arc<Self>, segment: Arc<RemoteSegment>) {
         let result =
-            load_layout(&self.bucket, &segment).await.map_err(|failed| self.report(&segment, failed));
+            load_layout(&self.shared.bucket, &segment).await.map_err(|failed| self.report(&segment, failed));
         let result = result.map(|layout| (layout.indexes.memory() as u64, layout));
         let result = result.map(|(bytes, layout)| (Arc::new(layout), bytes));
         self.with_caches(|caches, now| caches.layouts.finish(segment.id, result, now));
@@ -91,7 +91,7 @@ impl Reader {
     }
 
     async fn load_span(&self, layout: &Arc<SegmentLayout>, span: Span) -> Result<Batches, DownloadError> {
-        let name = object_names(&self.bucket, &layout.segment)?.log;
+        let name = object_names(&self.shared.bucket, &layout.segment)?.log;
         let layout = Arc::clone(layout);
         let range = layout.manifest.stored_range(layout.indexes.chunks.join(span.numbers()).bytes);
         let bytes = range.end.saturating_sub(range.start);
@@ -99,7 +99,7 @@ impl Reader {
         if bytes > 2 * u64::from(layout.segment.size) + MAX_SPAN_BYTES {
             return Err(corrupt(&name, &FormatError(format!("its manifest has a chunk of {bytes} bytes"))));
         }
-        let stored = self.bucket.read_pooled(&name, range, &self.buffers).await?;
+        let stored = self.shared.bucket.read_pooled(&name, range, &self.buffers).await?;
         verify_blocking(move || {
             Batches::verify(&layout, span, stored).map_err(|error| corrupt(&name, &error))
         })
@@ -108,7 +108,7 @@ impl Reader {
 
     /// True if no reader can need the segment any more, in which case its objects may already be deleted.
     fn has_expired(&self, segment: &RemoteSegment) -> bool {
-        let state = self.metadata.with_segments(segment.partition, |segments| segments.state(segment.id));
+        let state = self.shared.metadata.with_segments(segment.partition, |all| all.state(segment.id));
         // `state` is `None` while the catalog is not ready, and `Some(None)` if the catalog lacks the
         // segment.
         state.is_some_and(|state| state != Some(SegmentState::CopyFinished))
@@ -126,7 +126,7 @@ impl Reader {
             // the new log start offset.
             return DownloadFailure::Store;
         }
-        self.counts.for_topic(&segment.topic).fetch_errors.add(1);
+        self.shared.counts.for_topic(&segment.topic).fetch_errors.add(1);
         if failure == DownloadFailure::Corruption {
             self.report_corruption(segment, &text);
         } else if self.should_log(ProblemKey::Store) {
@@ -138,7 +138,7 @@ impl Reader {
     /// Counts and logs a corrupt segment, once while the problem persists.
     pub(super) fn report_corruption(&self, segment: &RemoteSegment, text: &str) {
         if self.should_log(ProblemKey::Segment(segment.id)) {
-            self.counts.corrupt.add(1);
+            self.shared.counts.corrupt.add(1);
             tracing::error!(
                 "The remote segment of {}-{} at offset {} is corrupt: {text}. Restore its objects, or delete \
                  the records before offset {}.",

@@ -15,12 +15,9 @@ use super::{
 /// Time in ms for which a problem must have been absent before it is logged again.
 const QUIET_MS: i64 = 300_000;
 
-/// Time in ms for which a follower waits for a segment without logging a warning, because its catalog may lag
-/// behind the leader's.
-const PREFIX_LOG_DELAY_MS: i64 = 10_000;
-
-/// Time in ms before a gap is logged, because the leader's scrub usually fills it within this time.
-const GAP_LOG_DELAY_MS: i64 = 10_000;
+/// Time in ms before a missing segment is logged. The leader's scrub usually fills a gap within this time,
+/// and a follower's catalog catches up with the leader's.
+const LOG_DELAY_MS: i64 = 10_000;
 
 /// A problem that is logged once.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -60,15 +57,19 @@ impl Problems {
 }
 
 impl Reader {
-    /// Records an occurrence of a problem, and returns true if it has not occurred recently and should be
-    /// logged.
+    /// Records an occurrence of a problem, and returns true if it is time to log it.
     pub(super) fn should_log(&self, key: ProblemKey) -> bool {
-        self.problems.lock().record(key, 0, self.clock.ticks())
+        let is_transient = matches!(key, ProblemKey::Gap(..) | ProblemKey::MissingPrefix(_));
+        self.problems.lock().record(
+            key,
+            if is_transient { LOG_DELAY_MS } else { 0 },
+            self.shared.clock.ticks(),
+        )
     }
 
     /// True if the log start has passed `offset`, or the replica is gone.
     pub(super) fn starts_after(&self, id: TopicPartitionId, offset: Offset) -> bool {
-        self.replicas.by_id(id).is_none_or(|replica| replica.view().log_start > offset)
+        self.shared.replicas.by_id(id).is_none_or(|replica| replica.view().log_start > offset)
     }
 
     /// Converts the cache's result into the one that the replica expects, and reports missing offsets.
@@ -83,10 +84,9 @@ impl Reader {
                 self.wake(vec![replica.id()]);
                 return Poll::Pending;
             }
-            self.counts.for_topic(&replica.name().topic).fetch_errors.add(1);
-            let key = ProblemKey::Gap(replica.id(), gap.end);
-            if self.problems.lock().record(key, GAP_LOG_DELAY_MS, self.clock.ticks()) {
-                self.counts.corrupt.add(1);
+            self.shared.counts.for_topic(&replica.name().topic).fetch_errors.add(1);
+            if self.should_log(ProblemKey::Gap(replica.id(), gap.end)) {
+                self.shared.counts.corrupt.add(1);
                 tracing::error!(
                     "No remote segment of {} has the offsets {} to {}. The leader looks for their manifests. \
                      If they are lost, restore the objects, or delete the records before offset {}.",
@@ -103,11 +103,7 @@ impl Reader {
     /// Records that a follower finds no remote segment with the record of `epoch` at `offset`, and logs a
     /// warning if this persists.
     pub(super) fn report_missing_prefix(&self, replica: &Replica, offset: Offset, epoch: LeaderEpoch) {
-        if self.problems.lock().record(
-            ProblemKey::MissingPrefix(replica.id()),
-            PREFIX_LOG_DELAY_MS,
-            self.clock.ticks(),
-        ) {
+        if self.should_log(ProblemKey::MissingPrefix(replica.id())) {
             tracing::warn!(
                 "The replica of {} cannot follow its leader: this broker knows no remote segment with offset \
                  {offset} of leader epoch {epoch}. Check that __remote_log_metadata is online and complete. \

@@ -147,6 +147,8 @@ impl PendingLeaderChecks {
                     *self.last_response.lock() = Instant::now();
                     return listed.iter().any(|object| parse_manifest_name(&object.name).is_some());
                 }
+                // Keep an earlier report, which may say why this replica cannot lead without the store.
+                Err(_) if self.shared.blocked_leaders.lock().contains_key(pending_leader.replica.name()) => {}
                 Err(error) => self.report(pending_leader, &error.to_string()),
             }
             sleep(RETRY).await;
@@ -198,11 +200,12 @@ impl PendingLeaderChecks {
             return Some("the local log has lost records or cannot be read");
         };
         let has_all = |catalog: &_| has_all_uploads(&log, *leader_epoch, catalog);
+        // Without a leader, this broker's catalog may lack the latest uploads.
+        let has_leader = self.shared.metadata.metadata_partition_of(replica.id()).is_some();
         match self.shared.metadata.with_segments(replica.id(), has_all) {
-            Some(has_all) => (!has_all).then_some("the log lacks uploaded records"),
-            None => {
-                (*check_reason == RemoteCheckReason::Loss).then_some("__remote_log_metadata is unavailable")
-            }
+            Some(false) => Some("the log lacks uploaded records"),
+            Some(true) if has_leader => None,
+            _ => (*check_reason == RemoteCheckReason::Loss).then_some("__remote_log_metadata is unavailable"),
         }
     }
 

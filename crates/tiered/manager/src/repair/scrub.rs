@@ -35,7 +35,7 @@ pub(crate) fn schedule(
     now: Millis,
 ) -> ScrubSchedule {
     let check_key = GapCheckKey { leader_epoch: log.leader_epoch, resets: shared.metadata.resets() };
-    let mut schedules = shared.scrubs.0.lock();
+    let mut schedules = shared.scrubs.lock();
     let schedule = schedules.entry(id).or_insert_with(|| ScrubSchedule::new(now, shared.random()));
     schedule.check_for_gap(check_key, || segments.remote_gap(&log.lineage).is_some());
     *schedule
@@ -73,19 +73,11 @@ async fn retire_unused(leadership: &Leadership, inventory: &PartitionInventory) 
         shared.owner.confirm().await?;
     }
     for objects in unused {
-        // Only the fields in the objects' names are known.
         let segment = RemoteSegment {
-            id: objects.id,
-            topic: Arc::clone(&replica.name().topic),
-            partition: replica.id(),
-            offsets: objects.base..objects.base.saturating_add(1),
-            max_timestamp: objects.modified.0,
-            size: 0,
             epochs: vec![(*epoch, objects.base)],
-            has_no_aborts: true,
-            custom: None,
             broker: shared.replicas.node(),
             started: shared.clock.wall(),
+            ..objects.discarded_placeholder(Arc::clone(&replica.name().topic), replica.id())
         };
         let deletion =
             SegmentRecord::change(&segment, SegmentState::DeleteStarted, segment.broker, segment.started);
@@ -185,7 +177,7 @@ fn report(
     let Leadership { shared, replica, .. } = leadership;
     let gap = with_catalog_and_log(leadership, |segments, log| segments.undeleted_gap(log))?;
     let missing: Vec<_> = lost.iter().map(|segment| segment.offsets.clone()).chain(gap).collect();
-    let mut schedules = shared.scrubs.0.lock();
+    let mut schedules = shared.scrubs.lock();
     let Some(schedule) = schedules.get_mut(&replica.id()) else { return Ok(()) };
     let has_changed = schedule.missing() != missing.len();
     schedule.on_scrub_finished(check_key, missing.len(), shared.clock.ticks());

@@ -12,20 +12,15 @@ use tracing::warn;
 
 use crate::{descriptions, notices, shared::JobContext};
 
-const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 /// Maximum wait for the listing during startup. After that, untiered topics lead without a check.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
-
-fn is_on(text: &str) -> bool {
-    text.trim().eq_ignore_ascii_case("true")
-}
 
 /// Returns this broker's untiered topics that have a description in the bucket. Sends no request if the
 /// broker has no untiered topics.
 pub(crate) async fn described(shared: &JobContext, image: &Image) -> BTreeSet<TopicId> {
     let is_untiered_here = |topic: &Topic| {
         !is_protected_topic(&topic.name)
-            && !image.configs.topic_value(&topic.name, REMOTE_STORAGE_ENABLE).is_some_and(|text| is_on(text))
+            && !descriptions::is_on(image.configs.topic_value(&topic.name, descriptions::TIERING))
             && topic.partitions.iter().any(|one| one.is_replica(shared.replicas.node()))
     };
     let untiered: BTreeSet<_> =
@@ -45,7 +40,7 @@ pub(crate) async fn described(shared: &JobContext, image: &Image) -> BTreeSet<To
 /// Fails if the bucket, which has newer segments than the local log, describes the topic as tiered.
 pub(super) async fn check(shared: &JobContext, id: TopicId) -> Result<(), String> {
     let stored = descriptions::read(&shared.bucket, id).await?.and_then(Result::ok);
-    if stored.is_some_and(|it| it.own.get(REMOTE_STORAGE_ENABLE).is_some_and(|text| is_on(text))) {
+    if stored.is_some_and(|it| descriptions::is_on(it.own.get(descriptions::TIERING))) {
         return Err("its disks date from before tiering was enabled, and the bucket has newer records. Set \
                     remote.storage.enable=true on the topic to continue after them, or \
                     remote.log.delete.on.disable=true to discard them"

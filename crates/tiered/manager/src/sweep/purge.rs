@@ -1,7 +1,7 @@
 //! Deletes all objects of a topic, after its grace period.
 
 use futures::FutureExt;
-use ottla_tiered_core::{PartitionSegments, description, names, sweep::NoticeKind};
+use ottla_tiered_core::{PartitionSegments, SegmentState, description, names, sweep::NoticeKind};
 use ottla_types::{REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId};
 use tracing::info;
 
@@ -45,7 +45,8 @@ async fn delete_oldest_segments(shared: &JobContext, id: TopicPartitionId) -> Re
         shared.owner.confirm_deletions().await?;
         // Failed writes may always be resent, because the purge does not depend on any leadership of the
         // partition.
-        expiry::start_deletions(shared, &segments, &|| true).await?;
+        let started = expiry::state_change_records(shared, &segments, SegmentState::DeleteStarted);
+        shared.metadata.write(&started, &|| true).await?;
         expiry::finish_deletions(shared, &segments, "its topic is deleted").await
     };
     deleted.await.inspect_err(|_| shared.counts.for_topic(&first.topic).delete_errors.add(1))
@@ -58,9 +59,7 @@ async fn delete_rest(shared: &JobContext, topic: TopicId) -> Result<(), String> 
     if let Some(name) = notices::tiered_topics(bucket).await?.get(&topic) {
         for partition in scan::partitions(bucket, name, topic).await? {
             for objects in scan::list(bucket, name, TopicPartitionId { topic, partition }).await? {
-                let names = objects.names();
-                let all = [&names.manifest, &names.indexes, &names.log, &names.log_start(), &names.marker()];
-                shared.owner.delete(&all.map(String::clone)).await?;
+                shared.owner.delete(&objects.names().in_deletion_order()).await?;
             }
         }
     }

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use ottla_bucket::BucketError;
 use ottla_net::blocking::TimeSlice;
 use ottla_tiered_core::{
-    SegmentState, metadata_partition,
+    PartitionSegments, metadata_partition,
     sweep::{NoticeKind, Presence, TopicCleanupAction},
 };
 use ottla_types::{Millis, NodeId, REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId};
@@ -30,10 +30,6 @@ use crate::{notices, scan, shared::JobContext};
 
 /// Maximum number of steps for one topic in one sweep: writing two notices, and the purge.
 const MAX_STEPS: usize = 3;
-
-/// The states that a segment in the catalog can have.
-const STATES: [SegmentState; 3] =
-    [SegmentState::CopyStarted, SegmentState::CopyFinished, SegmentState::DeleteStarted];
 
 /// The state whose change triggers a new listing of the bucket.
 #[derive(Default, PartialEq, Eq)]
@@ -217,9 +213,7 @@ fn listing_trigger(shared: &JobContext) -> ListingTrigger {
     let mut missing = BTreeMap::new();
     TimeSlice::begin().for_each(shared.metadata.partitions(), |id| {
         if image.topic_by_id(id.topic).is_none() {
-            let count =
-                shared.metadata.with_segments(id, |all| STATES.map(|state| all.count(state)).iter().sum());
-            match count.unwrap_or(0_usize) {
+            match shared.metadata.with_segments(id, PartitionSegments::len).unwrap_or(0) {
                 0 => shared.metadata.forget(id),
                 count => *missing.entry(id.topic).or_default() += count,
             }

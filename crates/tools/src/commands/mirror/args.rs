@@ -48,6 +48,7 @@ pub enum Command {
     Resume(Selection),
     /// Waits until everything is copied and the source is idle, and then makes the topics writable
     #[command(after_help = "Examples:
+  ottla mirror cutover old --dry-run
   ottla mirror cutover old --topics orders --timeout 10min
   ottla mirror cutover main --emergency --yes")]
     Cutover {

@@ -41,6 +41,11 @@ pub enum MirrorWriteError {
     /// The leader, the log end or the topic's state has changed.
     #[error("the partition has just changed in this cluster")]
     OutOfDate,
+    /// A follower has not fetched from this leader yet.
+    #[error(
+        "the source has deleted records that were not copied, and the copy continues when all replicas run"
+    )]
+    Follower,
     /// The disk is full, hangs or has failed.
     #[error("the disk of this cluster's leader is full or failing. See that broker's log")]
     Disk,
@@ -110,9 +115,11 @@ impl Replica {
     /// Aborts all open transactions before the mirror continues at `gap_end`, because the source has deleted
     /// the offsets before it, which may have held their markers. Returns the new end of the log.
     ///
-    /// The markers take the first offsets of the gap, and the epoch of the last batch. If they do not fit,
-    /// the log is replaced by an empty one at `gap_end`, unless it has its own retention. Such a log outlives
-    /// the source's, so its other transactions stay open instead.
+    /// The markers take the first offsets of the gap, and the epoch of the last batch. A follower that has not
+    /// fetched from this leader may have other batches there, which no comparison of epochs would find, so the
+    /// mirror waits for it. If that follower is out of sync, or if the markers do not fit, the log is replaced
+    /// by an empty one at `gap_end` instead. A log with its own retention outlives the source's and is never
+    /// replaced, so the transactions whose markers do not fit stay open there.
     ///
     /// # Errors
     /// [`MirrorWriteError`].
@@ -126,16 +133,18 @@ impl Replica {
             if !state.partition.accepts_mirrored(end.leader_epoch, end.offset) {
                 return Err(MirrorWriteError::OutOfDate);
             }
-            let mut open: Vec<_> = state.partition.producers().open_transaction_producers().collect();
-            if self.settings.load().has_retention() {
-                open.truncate(usize::try_from(gap_end - end.offset).unwrap_or(0));
+            let is_kept = self.settings.load().has_retention();
+            let silent = || state.partition.followers().iter().filter(|it| it.log_end < 0);
+            if silent().any(|it| is_kept || state.partition.isr().contains(&it.broker)) {
+                return Err(MirrorWriteError::Follower);
             }
-            match state.partition.epochs().latest() {
-                _ if open.is_empty() => {}
-                Some((epoch, _)) if open.len() as i64 <= gap_end - end.offset => {
-                    self.write_aborts(state, open, epoch, effects)?
-                }
-                _ => self.reset_mirrored(state, gap_end, effects)?,
+            let room = usize::try_from(gap_end - end.offset).unwrap_or(0);
+            let mut open: Vec<_> = state.partition.producers().open_transaction_producers().collect();
+            if !is_kept && (silent().next().is_some() || open.len() > room) {
+                self.reset_mirrored(state, gap_end, effects)?;
+            } else if let Some((epoch, _)) = state.partition.epochs().latest() {
+                open.truncate(room);
+                self.write_aborts(state, open, epoch, effects)?;
             }
             end.offset = state.partition.log_end();
             Ok(())
