@@ -169,7 +169,7 @@ impl Drain {
     pub fn evaluate(&mut self, round: &DrainRound, began: Millis, ended: Millis) -> Result<(), String> {
         let mut obstacles = round.obstacles(self.accepts_members);
         let before = std::mem::replace(&mut self.offsets, round.source_offsets());
-        let since = self.quiet_since.filter(|_| before == self.offsets).unwrap_or(ended);
+        let since = if before == self.offsets { self.quiet_since.unwrap_or(ended) } else { ended };
         self.quiet_since = obstacles.is_empty().then_some(since);
         if obstacles.is_empty() && began.since(since) >= QUIET_MS {
             return Ok(());

@@ -59,9 +59,9 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// A share group may have acknowledged records beyond its start offset, and Kafka even reports that offset
-    /// as it was before the last acknowledgement. The lag tells how many there are, but not which, so the
-    /// position advances only if nothing is left before the ends that were read earlier.
+    /// A share group may have acknowledged records beyond its start offset, and Kafka even reports that
+    /// offset as it was before the last acknowledgement. The lag tells how many there are, but not which, so
+    /// the position advances only if nothing is left before the ends that were read earlier.
     fn apply_share_lags(&mut self, earlier_ends: &Offsets) {
         for SourceGroup { lags, positions, repeats, .. } in self.groups.values_mut() {
             for (at, lag) in lags {

@@ -215,7 +215,10 @@ impl Note {
 
     /// Returns the text without the topic's name.
     pub fn message(&self) -> &str {
-        self.text.split_once(": ").filter(|_| self.topic.is_some()).map_or(&self.text, |(_, message)| message)
+        match self.text.split_once(": ") {
+            Some((_, message)) if self.topic.is_some() => message,
+            _ => &self.text,
+        }
     }
 }
 
@@ -286,7 +289,8 @@ impl Status {
         self.group_partitions.values().all(|is_covered| *is_covered)
     }
 
-    /// Returns the age of the oldest stored offsets. `None` if a coordinator has stored none since it started.
+    /// Returns the age of the oldest stored offsets. `None` if a coordinator has stored none since it
+    /// started.
     pub fn offsets_age_ms(&self) -> Option<i64> {
         let ages = self.group_partitions.keys().map(|partition| self.snapshot_ages.get(partition).copied());
         ages.collect::<Option<Vec<_>>>()?.into_iter().max()

@@ -51,8 +51,8 @@ pub(crate) async fn check(name: &str, values: &Values, context: &MirrorContext) 
 }
 
 impl MirrorContext {
-    /// Returns [`Source::acls`]. Fails if there are any and this cluster has no authorizer, because they would
-    /// have no effect.
+    /// Returns [`Source::acls`]. Fails if there are any and this cluster has no authorizer, because they
+    /// would have no effect.
     pub(crate) async fn acls_to_copy(&self, source: &Source) -> Result<Option<BTreeSet<Acl>>, String> {
         let acls = source.acls().await?;
         if acls.as_ref().is_none_or(BTreeSet::is_empty) || self.replicas.config().authorizer.is_enabled {

@@ -133,8 +133,8 @@ pub(crate) struct Fetcher {
     /// The changes of the metadata that partitions wait for.
     changes: Vec<MirrorChange>,
     next_upkeep: Millis,
-    /// The wall-clock time at which the source wrote its last response. It is not the time of arrival, because a
-    /// response can lie in a buffer for as long as this process is paused.
+    /// The wall-clock time at which the source wrote its last response. It is not the time of arrival,
+    /// because a response can lie in a buffer for as long as this process is paused.
     answered_at: Millis,
 }
 

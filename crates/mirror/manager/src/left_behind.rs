@@ -89,7 +89,8 @@ impl MirrorLink {
             let is_ours = source_topic.leaders.values().any(|(_, epoch)| *epoch >= EPOCH_GAP)
                 && image.topic(name).is_some()
                 && TopicMirror::of(image.topic_config(name)).is_none();
-            if let Some(count) = self.final_partition_count(name, is_stopped).filter(|_| !is_ours)
+            if let Some(count) = self.final_partition_count(name, is_stopped)
+                && !is_ours
                 && source_metadata.source.settings.selects_topic(name)
             {
                 for (index, (leader, _)) in source_topic.leaders.range(count..) {

@@ -324,7 +324,7 @@ impl MirrorLink {
         let progress = led.progress.lock();
         let problem =
             progress.problem.clone().or(view.has_stale_high_watermark.then_some(MirrorProblem::Unchecked));
-        let problem = problem.filter(|_| topic.state == MirrorState::Mirroring);
+        let problem = if topic.state == MirrorState::Mirroring { problem } else { None };
         let is_valid = problem.is_none() && topic.state.follows_source();
         let settled =
             led.coverage.lock().settled.filter(|(epoch, _)| is_valid && *epoch == view.leader_epoch);

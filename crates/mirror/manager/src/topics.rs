@@ -183,7 +183,7 @@ impl MirrorLink {
         let is_former = mirrored.start_epoch.is_some() && here.replicas < at_source.replicas;
         let is_expected = is_former && replicas >= image.brokers.len();
         let note = compare::weaker_replication(name, at_source, here);
-        report.notes.extend(note.map(|it| Note { kind: it.kind.filter(|_| !is_expected), ..it }));
+        report.notes.extend(note.map(|it| if is_expected { Note { kind: None, ..it } } else { it }));
         let leaders = logs.topics.get(name)?;
         let mut update = source_topic.update(name, settings, Vec::new());
         // A formerly writable topic may be unrelated to the source's, whose configs could then destroy its

@@ -115,7 +115,8 @@ impl Broker {
         let offset = own.map_or(partition.high_watermark(), |(_, start)| *start);
         let progress = self.link.led.get(&tp).cloned().unwrap_or_default();
         let stale = partition.has_stale_high_watermark().then_some(MirrorProblem::Unchecked);
-        let problem = progress.problem.clone().or(stale).filter(|_| copy.state == MirrorState::Mirroring);
+        let problem =
+            if copy.state == MirrorState::Mirroring { progress.problem.clone().or(stale) } else { None };
         let is_valid = problem.is_none() && copy.state.follows_source();
         let settled = self.link.settled.get(&tp).filter(|(epoch, _)| is_valid && *epoch == leader_epoch);
         let mut status = PartitionStatus {

@@ -2,8 +2,8 @@
 //!
 //! - Every mirrored batch was committed in the source cluster after the same preceding record, so a mirrored
 //!   partition is a prefix of its source.
-//! - When a topic becomes writable, no group has committed an offset beyond its end, or beyond the input whose
-//!   output is here. When a leader accepts the first write, no transaction of the source is open.
+//! - When a topic becomes writable, no group has committed an offset beyond its end, or beyond the input
+//!   whose output is here. When a leader accepts the first write, no transaction of the source is open.
 //! - After a planned cutover, the topic has all records and committed offsets that the source had before the
 //!   last round of the drain.
 //!

@@ -1,3 +1,5 @@
+//! Tests of the rule that offsets wait for the records that were written before them.
+
 use super::*;
 use crate::{GroupState, GroupStatus, MirrorProblem};
 

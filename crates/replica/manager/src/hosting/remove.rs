@@ -1,8 +1,8 @@
 //! Removes the replicas that the image no longer places on this broker.
 //!
 //! A log is deleted only if the image shows that its topic was deleted or its partition was reassigned.
-//! Otherwise the metadata may have been rolled back, so the log is kept as a stray directory. So is the log of
-//! a topic that a mirror has set aside.
+//! Otherwise the metadata may have been rolled back, so the log is kept as a stray directory. So is the log
+//! of a topic that a mirror has set aside.
 
 use std::sync::Arc;
 

@@ -196,7 +196,7 @@ impl PendingLeaderChecks {
         // Untiered topics must not depend on the object store, and nothing is uploaded without a catalog.
         replica.tiering()?;
         self.shared.replicas.image().topic(REMOTE_METADATA_TOPIC)?;
-        let Some(log) = block_in_place(|| pending_leader.log()).filter(|_| !replica.view().has_loss) else {
+        let (Some(log), false) = (block_in_place(|| pending_leader.log()), replica.view().has_loss) else {
             return Some("the local log has lost records or cannot be read");
         };
         let has_all = |catalog: &_| has_all_uploads(&log, *leader_epoch, catalog);

@@ -13,8 +13,8 @@ pub enum Command {
     #[command(aliases = ["info", "health"])]
     #[command(after_help = "Examples:\n  ottla cluster status\n  ottla cluster status --brokers-only --json")]
     Status {
-        /// Ignores groups, racks and the object store. Useful for waiting until the cluster has recovered from
-        /// a restart
+        /// Ignores groups, racks and the object store. Useful for waiting until the cluster has recovered
+        /// from a restart
         #[arg(long)]
         brokers_only: bool,
     },

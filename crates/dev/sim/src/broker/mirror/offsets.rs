@@ -79,13 +79,13 @@ impl BrokerHandle {
         let snapshot = self.take_snapshot(is_exact).await;
         let has_source = snapshot.is_some();
         snapshots.update(logs, snapshot);
-        let groups = self.store_group(&snapshots).await.filter(|_| has_source);
+        let groups = self.store_group(&snapshots).await;
         self.with(|broker, _| {
             broker.link.snapshots = snapshots;
             broker.link.copies_offsets = false;
         })
         .await;
-        report.groups = groups?;
+        report.groups = if has_source { groups? } else { return None };
         if is_exact {
             self.sync(tp).await?;
         }

@@ -115,11 +115,11 @@ impl Replica {
     /// Aborts all open transactions before the mirror continues at `gap_end`, because the source has deleted
     /// the offsets before it, which may have held their markers. Returns the new end of the log.
     ///
-    /// The markers take the first offsets of the gap, and the epoch of the last batch. A follower that has not
-    /// fetched from this leader may have other batches there, which no comparison of epochs would find, so the
-    /// mirror waits for it. If that follower is out of sync, or if the markers do not fit, the log is replaced
-    /// by an empty one at `gap_end` instead. A log with its own retention outlives the source's and is never
-    /// replaced, so the transactions whose markers do not fit stay open there.
+    /// The markers take the first offsets of the gap, and the epoch of the last batch. A follower that has
+    /// not fetched from this leader may have other batches there, which no comparison of epochs would find,
+    /// so the mirror waits for it. If that follower is out of sync, or if the markers do not fit, the log is
+    /// replaced by an empty one at `gap_end` instead. A log with its own retention outlives the source's and
+    /// is never replaced, so the transactions whose markers do not fit stay open there.
     ///
     /// # Errors
     /// [`MirrorWriteError`].
